@@ -10,6 +10,13 @@ x-member: &member
     PGR_SECRET: ${PGR_SECRET:?set PGR_SECRET to the output of openssl rand -hex 32}
     POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?set POSTGRES_PASSWORD}
     POSTGRES_DB: ${POSTGRES_DB:-app}
+    PGR_BACKUP_DIR: ${PGR_BACKUP_DIR:-}
+    PGR_BACKUP_INTERVAL: ${PGR_BACKUP_INTERVAL:-}
+    PGR_BACKUP_TIME: ${PGR_BACKUP_TIME:-}
+    PGR_BACKUP_RETENTION: ${PGR_BACKUP_RETENTION:-}
+    PGR_GROUP: ${PGR_GROUP:-}
+    PGR_RESTORE: ${PGR_RESTORE:-}
+    PGR_RESTORE_TO: ${PGR_RESTORE_TO:-}
 
 services:
   member1:
@@ -17,17 +24,20 @@ services:
     hostname: member1
     volumes:
       - member1:/var/lib/postgresql
+      - backups:/var/lib/pgbackrest
       - ./initdb.d:/docker-entrypoint-initdb.d:ro,z
   member2:
     <<: *member
     hostname: member2
     volumes:
       - member2:/var/lib/postgresql
+      - backups:/var/lib/pgbackrest
   member3:
     <<: *member
     hostname: member3
     volumes:
       - member3:/var/lib/postgresql
+      - backups:/var/lib/pgbackrest
   balancer:
     image: postgres-r-balancer
     build:
@@ -39,6 +49,7 @@ services:
       - 127.0.0.1:${BALANCER_HOST_PORT:-5433}:5433
 
 volumes:
+  backups:
   member1:
   member2:
   member3:

@@ -20,6 +20,25 @@ settings: {}
 # Refuses an upgrade that would restart a pod while the group needs it for its majority.
 checkMajority: true
 
+# Each member archives its WAL and takes backups, if one of the first two values is set.
+backups:
+  # A Secret with the key `pgbackrest.conf`, which describes the repository, such as a bucket.
+  secretName: ""
+  # A PersistentVolumeClaim with ReadWriteMany for the repository.
+  claimName: ""
+  # By default 1d, 00:00 (UTC) and 14d. With the interval off, the repository is only read.
+  interval: ""
+  time: ""
+  retention: ""
+# The name of a new group; by default main. Groups that share a repository need different names.
+group: ""
+# When all volumes are empty, the group is formed from the backups of another one.
+restore:
+  # The name of that group.
+  from: ""
+  # A time with its zone, or a GID; by default the latest state.
+  to: ""
+
 storage:
   # To raise this later, follow "Enlarge the volumes" in docs/kubernetes.md.
   size: 10Gi

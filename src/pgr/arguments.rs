@@ -21,7 +21,14 @@ pub enum Command {
     ///
     /// A new group takes POSTGRES_PASSWORD, POSTGRES_USER, POSTGRES_DB and the other variables of
     /// PostgreSQL's official image.
-    Run(Run),
+    Run(Box<Run>),
+    /// The archive_command of a server that `pgr run` backs up
+    #[command(hide = true)]
+    ArchiveWal {
+        #[command(flatten)]
+        place: BackupPlace,
+        file: PathBuf,
+    },
     /// Wait until a member is online; exit 1 if it is not in time
     Wait {
         #[command(flatten)]
@@ -323,9 +330,43 @@ pub struct Run {
     /// HOST:PORT of the health checks, or off; by default 127.0.0.1:8008 (PGR_HEALTH)
     #[arg(long)]
     pub health: Option<String>,
+    #[command(flatten)]
+    pub backups: Backups,
     /// Arguments for postgres, such as -c shared_buffers=1GB
     #[arg(last = true)]
     pub server: Vec<String>,
+}
+
+#[derive(clap::Args)]
+pub struct BackupPlace {
+    /// Archive WAL and take backups, into this folder that all machines share (PGR_BACKUP_DIR)
+    #[arg(long, value_name = "DIR")]
+    pub backup_dir: Option<PathBuf>,
+    /// The same with the repository in this configuration file of pgBackRest (PGR_BACKUP_CONFIG)
+    #[arg(long, value_name = "FILE")]
+    pub backup_config: Option<PathBuf>,
+}
+
+#[derive(clap::Args)]
+pub struct Backups {
+    #[command(flatten)]
+    pub place: BackupPlace,
+    /// Time between backups, by default 1d; off only reads the repository (PGR_BACKUP_INTERVAL)
+    #[arg(long, value_name = "DURATION")]
+    pub backup_interval: Option<String>,
+    /// Time of day of a backup, in UTC; by default 00:00 (PGR_BACKUP_TIME)
+    #[arg(long, value_name = "HH:MM")]
+    pub backup_time: Option<String>,
+    /// How far back a restore can go; by default 14d (PGR_BACKUP_RETENTION)
+    #[arg(long, value_name = "DURATION")]
+    pub backup_retention: Option<String>,
+    /// When all peers are empty, form the group of --group from the backups of this one
+    /// (PGR_RESTORE)
+    #[arg(long, value_name = "GROUP")]
+    pub restore: Option<String>,
+    /// A time with its zone, a GID, or latest, which is the default (PGR_RESTORE_TO)
+    #[arg(long, value_name = "TARGET")]
+    pub restore_to: Option<String>,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]

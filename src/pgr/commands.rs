@@ -19,7 +19,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub fn run(command: Command) -> Result<ExitCode> {
     match command {
-        Command::Run(flags) => crate::run::run(flags)?,
+        Command::Run(flags) => crate::run::run(*flags)?,
+        Command::ArchiveWal { place, file } => crate::run::archive_wal(place, &file)?,
         Command::Wait {
             server,
             members,

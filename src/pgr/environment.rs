@@ -3,10 +3,12 @@
 
 use local_group::{LocalGroupError, Result};
 use std::env::{self, VarError};
+use std::fmt::Display;
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::str::FromStr;
 
 /// The variable itself. An empty one counts as missing, because templates leave such.
 pub fn plain(name: &str) -> Result<Option<String>> {
@@ -27,6 +29,17 @@ pub fn value(name: &str) -> Result<Option<String>> {
         (None, Some(file)) => read(Path::new(&file)).map(Some),
         (value, None) => Ok(value),
     }
+}
+
+/// The value of a flag, or else that of its variable.
+pub fn given<T: FromStr<Err: Display>>(flag: Option<T>, variable: &str) -> Result<Option<T>> {
+    if flag.is_some() {
+        return Ok(flag);
+    }
+    let parse = |text: String| {
+        (text.trim().parse()).map_err(|e| wrong(variable, format!("\"{text}\": {e}")))
+    };
+    value(variable)?.map(parse).transpose()
 }
 
 /// The superuser that `pgr run` creates, and connects as.
@@ -64,6 +77,6 @@ fn as_meant(text: &str) -> String {
 }
 
 /// The error for a variable or a flag.
-pub fn wrong(name: &str, why: impl std::fmt::Display) -> LocalGroupError {
+pub fn wrong(name: &str, why: impl Display) -> LocalGroupError {
     LocalGroupError::new(format!("checking {name}"), why)
 }

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# The commands of docs/backups.md, as they are written there. Barman restores to times before and after a new copy.
+# The commands of docs/backups.md for other tools, as they are written there; month.sh has those for
+# pgr run. Barman restores to times before and after a new copy.
 # shellcheck disable=SC2016
 . "$(dirname "$0")/lib/page.sh"
 page=$top/docs/backups.md
@@ -30,7 +31,7 @@ new_copy() {
 		until grep -q 'the data was replaced' group/m3.log && psql -p 5603 -c SELECT; do sleep 0.1; done"
 }
 
-check "a group archives its WAL" follow Backups
+check "a group archives its WAL" follow "Back up with other tools"
 [ "$failures" -eq 0 ] || exit
 check "it has three databases" run 'createdb shop; createdb crm'
 check "the member has settings in postgresql.auto.conf, as under pgr run" run "
@@ -63,9 +64,9 @@ check "all members have different timelines" timelines_differ 5601 5602 5603 560
 check "no archiver has failed" prints "0 0 0 0" \
 	"for p in 5601 5602 5603 5604; do psql -p \$p -d postgres -Atc 'SELECT failed_count FROM pg_stat_archiver'; done"
 
-if version=$(pgbackrest version 2>/dev/null) && printf '%s\n' "pgBackRest 2.55" "$version" | sort -CV; then
+if find_pgbackrest; then
 	check "pgBackRest backs up and restores a member" follow pgBackRest
 	check "with the last row, and without its identity" run 'grep -x archived items.txt && [ ! -e recovered/pg_group/identity ]'
 else
-	skip pgBackRest "it needs version 2.55 or later"
+	skip pgBackRest "it can't be built here: $(tail -n 1 "$work/log")"
 fi

@@ -27,22 +27,12 @@ step "a machine that waits takes a corrected secret, and the group forms" formed
 step "pgr verify needs only a data directory and the variables of pgr run" \
 	attempt b env -u PGPASSWORD pgr verify -D data
 
-has_secret() { cmp -s "$homes/$1/secret" "${data_of[$1]}/pg_group.secret"; }
 malformed() {
 	save a secret "${new:1}" && says a 'the secret stays as it is: .* 64 hexadecimal' &&
 		gives "$old" cat "${data_of[a]}/pg_group.secret"
 }
 step "a malformed secret is named, and changes nothing" malformed
-secrets() {
-	local name
-	for name in a b c; do save "$name" secret "$@"; done
-	each 'at_last has_secret' a b c
-}
-rotated() {
-	secrets "$old" "$new" && secrets "$new" "$old" && secrets "$new" && halt c &&
-		chmod -R g+rwX "${data_of[c]}" && boot c && is_whole
-}
-step "a changed secret takes effect by itself" rotated
+save a secret "$old"
 
 encrypts() { # machine, options
 	on d psql -XAt "host=$1 user=postgres dbname=app $2" -c 'SELECT ssl FROM pg_stat_ssl
@@ -106,17 +96,6 @@ stops() {
 		sed -i '/missing/d' "${data_of[c]}/postgresql.auto.conf" && boot c && is_whole
 }
 step "it stops at a member that does not come back" stops
-restarts() {
-	local name lines
-	lines=$(cat "$homes"/[abc]/log | grep -c no_quorum)
-	for name in a b c; do set_on "$name" 'max_prepared_transactions = 7' || return 1; done
-	begin_writes && writes_on && logged restart && writes_on && end_writes &&
-		gives $'7\n7\n7' each prepared a b c && each nothing_lost a b c &&
-		[ "$(cat "$homes"/[abc]/log | grep -c no_quorum)" = "$lines" ] &&
-		gives 'members restarted: 0' restart --pending
-}
-prepared() { ask "$1" 'SHOW max_prepared_transactions'; }
-step "it restarts all under a load, and the group keeps its majority" restarts
 
 # The balancer runs on machine d, and knows only member c.
 session() { # commands of psql

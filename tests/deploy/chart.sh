@@ -4,7 +4,9 @@
 # shellcheck disable=SC2034,SC2154,SC2016,SC2317
 . "$(dirname "$0")/../build/lib/fleet.sh"
 needs_root_and helm etcd kube-apiserver kube-controller-manager kubectl
+step "there is a pgBackRest" find_pgbackrest
 programs=$(unpack install | tail -n 1)
+cp "$(command -v pgbackrest)" "$programs"
 
 # The control plane runs on the loopback of the client's machine.
 export KUBECONFIG=$work/kubeconfig
@@ -45,9 +47,25 @@ step "the chart has no default secret" refused 'set secretName' \
 	control helm install db deploy/chart --set image=x
 step "it passes lint" logged control helm lint --strict deploy/chart \
 	--set image=x,secretName=x,metrics.podMonitor=true
-from_page() { # heading
+rendered() { control helm template db deploy/chart --set image=x,secretName=x "$@"; }
+incomplete() {
+	refused 'to name the repository' rendered --set group=new,restore.from=main &&
+		refused 'another name' rendered --set backups.claimName=x,restore.from=main &&
+		refused 'needs restore.from' rendered --set backups.claimName=x,restore.to=1 &&
+		refused 'backups.retention' rendered --set backups.claimName=x,backups.retention=2weeks
+}
+step "it refuses backups and restores that can't work" incomplete
+with_claim() {
+	echo 'restore: {from: main, to: 12345678}' |
+		rendered -f - --set group=new,backups.claimName=nfs,backups.time=02:30 >"$work/rendered" &&
+		control kubectl create --dry-run=server -f "$work/rendered" &&
+		gives 4 grep -cE 'claimName: "nfs"|BACKUP_DIR|BACKUP_TIME, value: "02:30"|_TO: "12345678"' \
+			"$work/rendered"
+}
+step "it renders a claim for backups, and a GID" logged with_claim
+from_page() { # heading, a change for sed
 	control bash -ec "$(sed -n "/^## $1/,/^\`\`\`\$/p" docs/kubernetes.md |
-		grep -E '^(kubectl|helm) ')"
+		grep -E '^(kubectl|helm) ' | sed "${2:-}")"
 }
 step "the manual's commands install it" logged from_page Install
 certificate() {
@@ -68,6 +86,9 @@ settings:
 YAML
 upgrade() { control helm upgrade db deploy/chart --reuse-values "$@"; }
 step "an upgrade needs no running group" logged upgrade -f "$work/values.yaml"
+install -d -o "$(account)" "$homes/bucket"
+printf '%s\n' '[global]' "repo1-path=$homes/bucket" >"$work/pgbackrest.conf"
+step "the manual's commands turn on backups" logged from_page Backups "s,=pgbackrest,=$work/pgbackrest,"
 field() { control kubectl get "$1" -o "jsonpath={$2}"; }
 step "three pods pass the restricted security standard" at_last gives 'db-0 db-1 db-2' \
 	field pods '.items[*].metadata.name'
@@ -120,15 +141,20 @@ pod() { # machine, object
 		chown -R "$(account)" "$homes/$1/pod"
 }
 echo '[ ! -e "$HOME/hostname" ] || hostname -F "$HOME/hostname"' >>"$homes/boot"
-for i in 0 1 2; do
-	name=${machines[i]}
-	field "pod/db-$i" .spec.hostname >"$homes/$name/hostname"
-	host_of[$name]=$(cat "$homes/$name/hostname").$(field "pod/db-$i" .spec.subdomain).default.svc
-	data_of[$name]=$homes/$name/pod/var/lib/postgresql/member
-done
+schedule() { # release; its pods get the machines
+	local i name
+	release=$1
+	for i in 0 1 2; do
+		name=${machines[i]}
+		field "pod/$1-$i" .spec.hostname >"$homes/$name/hostname" || return 1
+		host_of[$name]=$(cat "$homes/$name/hostname").$(field "pod/$1-$i" .spec.subdomain).default.svc
+		data_of[$name]=$homes/$name/pod/var/lib/postgresql/member
+	done
+}
+schedule db
 PGPASSWORD=$(field secret/db .data.password | base64 -d)
 export PGPASSWORD
-member() { pod "$1" statefulset/db && on "$1" sh pod/command; }
+member() { pod "$1" "statefulset/$release" && on "$1" sh pod/command; }
 passes() { [ "$(http_status "$1" "$(cat "$homes/$1/pod/$2" 2>/dev/null)")" = 200 ]; }
 is_ready() { passes "$1" readinessProbe; }
 drain() { on "$1" sh pod/preStop; }
@@ -169,3 +195,19 @@ scaled_up() {
 		each wipe b c && each boot b c && is_whole && each nothing_lost a b c
 }
 step "scaling up works with new volumes, and names an old one" logged scaled_up
+
+has_backup() { grep -q 'took a full backup' "$homes/$1/log"; }
+restored() {
+	local moment
+	each 'at_last has_backup' b c && at_last has_moment && ask a 'DROP TABLE items' &&
+		each halt a b c && each wipe a b c && from_page Restore "s/2027-[^']*/$moment/" &&
+		at_last schedule db2 && each publish a b c && each boot a b c && is_whole &&
+		each nothing_lost a b c && each 'at_last has_backup' a b c
+}
+# A backup's end is known only to the second.
+has_moment() {
+	local last
+	last=$(find "$homes/bucket" -name backup.info -printf '%T@\n' | sort -n | tail -n 1)
+	moment=$(ask a "SELECT now() WHERE now() > to_timestamp($last + 1)") && [ -n "$moment" ]
+}
+step "the manual's command restores the group as a second release" logged restored

@@ -145,5 +145,14 @@ wiped() {
 }
 step "the first member loses its data, and comes back" logged wiped
 again() { inside podman-compose down && inside podman-compose up -d && is_up; }
-step "all containers are made anew" logged again
+from_page() { grep -E "^($1)=" "$top/docs/containers.md" >>.env; }
+from_page PGR_BACKUP_DIR
+step "all containers are made anew, with backups" logged again
 step "they have all $rows rows" gives "$rows" sql 'SELECT count(*) FROM items'
+has_backup() { podman logs "trial_member$1_1" 2>&1 | grep 'took a full backup'; }
+restored() {
+	at_last has_backup 1 && sql 'INSERT INTO items VALUES (0)' && inside podman-compose down &&
+		podman volume rm trial_member{1,2,3} && from_page 'PGR_GROUP|PGR_RESTORE' &&
+		inside podman-compose up -d && is_up && gives $((rows + 1)) sql 'SELECT count(*) FROM items'
+}
+step "the manual's variables restore the group on empty volumes" logged restored

@@ -26,13 +26,16 @@ const FOLLOWED: [&str; 5] = [
 ];
 
 /// Sections that need machines or containers, so they are left to such scripts.
-const DEPLOYED: [&str; 8] = [
+const DEPLOYED: [&str; 11] = [
     // The commands come from the page.
     "one-command: Start a group",
     "one-command: Restart one after the other",
     "containers: Three members with compose",
     "kubernetes: Install",
     "kubernetes: Enlarge the volumes",
+    "kubernetes: Backups",
+    "kubernetes: Restore",
+    "security: Change the secret",
     // The scripts have their own form of the command.
     "containers: One container",
     "kubernetes: Scale",

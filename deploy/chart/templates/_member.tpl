@@ -1,5 +1,6 @@
 {{/* The template of the members' pods. Every change of it restarts them. */}}
 {{- define "postgres-r.member" -}}
+{{- $backups := .Values.backups | default dict -}}
 metadata:
   labels: {{- include "postgres-r.labels" . | nindent 4 }}
   annotations:
@@ -44,6 +45,17 @@ spec:
         - {name: PGR_TLS_CERT_FILE, value: /etc/postgres-r-tls/tls.crt}
         - {name: PGR_TLS_KEY_FILE, value: /etc/postgres-r-tls/tls.key}
         {{- end }}
+        {{- if $backups.secretName }}
+        - {name: PGR_BACKUP_CONFIG, value: /etc/postgres-r-backups/pgbackrest.conf}
+        {{- end }}
+        {{- if $backups.claimName }}
+        - {name: PGR_BACKUP_DIR, value: /var/lib/pgbackrest}
+        {{- end }}
+        {{- range $name, $value := pick $backups "interval" "time" "retention" }}
+        {{- if $value }}
+        - {name: PGR_BACKUP_{{ upper $name }}, value: {{ quote $value }}}
+        {{- end }}
+        {{- end }}
         {{- range .Values.extraEnv }}
         - {{ toJson . }}
         {{- end }}
@@ -74,6 +86,12 @@ spec:
         {{- if .Values.tlsSecretName }}
         - {name: tls, mountPath: /etc/postgres-r-tls, readOnly: true}
         {{- end }}
+        {{- if $backups.secretName }}
+        - {name: backup-config, mountPath: /etc/postgres-r-backups, readOnly: true}
+        {{- end }}
+        {{- if $backups.claimName }}
+        - {name: backups, mountPath: /var/lib/pgbackrest}
+        {{- end }}
         {{- range .Values.extraVolumeMounts }}
         - {{ toJson . }}
         {{- end }}
@@ -84,6 +102,12 @@ spec:
     - {name: shm, emptyDir: {medium: Memory}}
     {{- with .Values.tlsSecretName }}
     - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+    {{- end }}
+    {{- with $backups.secretName }}
+    - {name: backup-config, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+    {{- end }}
+    {{- with $backups.claimName }}
+    - {name: backups, persistentVolumeClaim: {claimName: {{ quote . }}}}
     {{- end }}
     {{- range .Values.extraVolumes }}
     - {{ toJson . }}

@@ -1,16 +1,19 @@
 //! The processes that `pgr run` starts, and the signals that end them.
 //!
-//! Only the main thread starts and reaps them. It reaps strangers, too, as a container's first
-//! process must.
+//! Whoever waits for one reaps all that have ended, also strangers, as a container's first process
+//! must. So no other module may wait for a process. A thread must outlive those that it starts.
 
 use super::log::{NOTIFY_SOCKET, notify, say};
 use crate::new_member::during;
 use local_group::{LocalGroupError, Result};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigHandler, SigSet, Signal, kill, killpg, signal};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid, getppid};
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitCode, ExitStatus};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -114,7 +117,7 @@ impl Child {
                 Signal::SIGKILL
             })?;
             if getppid() != parent {
-                return Err(std::io::ErrorKind::Interrupted.into());
+                return Err(io::ErrorKind::Interrupted.into());
             }
             // A shell ignores SIGINT and SIGQUIT for a command with `&`, and exec keeps that.
             // A stop would be lost until the server has its handlers. A reload, however, must not
@@ -133,10 +136,7 @@ impl Child {
         };
         // SAFETY: the closure only makes system calls; it neither allocates nor locks.
         unsafe { command.pre_exec(prepare) };
-        command
-            .process_group(0)
-            .env_remove(NOTIFY_SOCKET)
-            .stdout(std::io::stderr());
+        command.process_group(0).env_remove(NOTIFY_SOCKET);
         let mut children = children();
         if children.is_stopping {
             return Err(LocalGroupError::new(step, "pgr is stopping"));
@@ -200,8 +200,43 @@ impl Children {
 
 /// Runs a program, whose errors the user sees.
 pub fn run(step: &str, command: &mut Command) -> Result<()> {
-    match Child::start(step, command, Kind::Step)?.end() {
+    match Child::start(step, command.stdout(io::stderr()), Kind::Step)?.end() {
         status if status.success() => Ok(()),
         status => Err(LocalGroupError::new(step, status)),
+    }
+}
+
+/// What a program has left.
+pub struct Captured {
+    pub status: ExitStatus,
+    pub stdout: File,
+    pub stderr: String,
+}
+
+pub fn capture(step: &str, command: &mut Command) -> Result<Captured> {
+    let open = || {
+        let file = File::from(memfd_create("output", MFdFlags::MFD_CLOEXEC)?);
+        io::Result::Ok((file.try_clone()?, file))
+    };
+    let (to_stdout, mut stdout) = open().map_err(during(step))?;
+    let (to_stderr, mut errors) = open().map_err(during(step))?;
+    let command = command.stdout(to_stdout).stderr(to_stderr);
+    let (status, mut text) = (Child::start(step, command, Kind::Step)?.end(), Vec::new());
+    (stdout.rewind().and_then(|()| errors.rewind()))
+        .and_then(|()| errors.read_to_end(&mut text))
+        .map_err(during(step))?;
+    Ok(Captured {
+        status,
+        stdout,
+        stderr: String::from_utf8_lossy(&text).trim().into(),
+    })
+}
+
+/// Runs a program, and returns its output. If it fails, the error has its messages.
+pub fn output(step: &str, command: &mut Command) -> Result<File> {
+    match capture(step, command)? {
+        ended if ended.status.success() => Ok(ended.stdout),
+        ended if ended.stderr.is_empty() => Err(LocalGroupError::new(step, ended.status)),
+        ended => Err(LocalGroupError::new(step, ended.stderr)),
     }
 }

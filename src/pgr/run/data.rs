@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 /// A file in data that is about to begin a group. A group log there is only what a broken START
 /// REPLICATION has left.
 pub const FORMING: &str = "pgr.forming";
-/// Where initdb works. It accepts no folder that has a mark in it.
+/// Where initdb or a restore works. They accept no folder that has a mark in it.
 pub const STAGE: &str = "pgr.initdb";
 /// The argument of a server that is not for clients.
 pub const PRIVATE: &str = "--listen_addresses=";
@@ -172,7 +172,7 @@ impl Data {
         self.durably(empty(&self.path, Some(UNFINISHED)))
     }
 
-    /// Moves what initdb has made into place.
+    /// Moves what was made in [`STAGE`] into place.
     pub fn unstage(&self) -> Result<()> {
         let stage = self.path.join(STAGE);
         let moved = || {

@@ -191,7 +191,7 @@ fn list(folder: &Path) -> Result<Vec<PathBuf>> {
     Ok(entries.iter().map(fs::DirEntry::path).collect())
 }
 
-fn finish(data: &Data) -> Result<()> {
+pub fn finish(data: &Data) -> Result<()> {
     run(
         "flushing the data",
         program("initdb")?

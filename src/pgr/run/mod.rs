@@ -3,6 +3,7 @@
 //! Invariant: what it does next follows from the data directory and the peers' answers alone. So
 //! it can be killed and repeated at any step.
 
+mod backup;
 mod children;
 mod data;
 mod founding;
@@ -11,10 +12,12 @@ mod lobby;
 mod log;
 mod options;
 mod place;
+mod recover;
 mod secret;
 mod server;
 mod steps;
 mod tls;
 mod watch;
 
+pub use backup::push as archive_wal;
 pub use steps::run;

@@ -1,18 +1,18 @@
 //! What the user has asked for, by flags or else by the environment.
 
+use super::backup::{self, Plan};
 use super::secret::Source;
 use super::tls;
 use crate::arguments::Run;
-use crate::environment::{plain, value, wrong};
+use crate::environment::{given, plain, wrong};
 use crate::peers;
 use local_group::Result;
 use pgr_core::gcs::options::Address;
 use pgr_core::limits::GROUP_NAME_BYTES_MAX;
-use std::fmt::Display;
 use std::num::NonZeroU16;
 use std::path::PathBuf;
-use std::str::FromStr;
 
+#[derive(Clone)]
 pub struct Options {
     pub data: PathBuf,
     pub peers: Vec<Address>,
@@ -24,6 +24,7 @@ pub struct Options {
     pub advertise: Option<Address>,
     pub health: Option<String>,
     pub init_scripts: Option<PathBuf>,
+    pub backups: Option<Plan>,
     /// Arguments of `postgres`.
     pub server: Vec<String>,
 }
@@ -47,10 +48,12 @@ impl Options {
         let mut server = Vec::from_iter(port.map(|port| format!("--port={port}")));
         server.extend(flags.server);
         let health = given(flags.health, "PGR_HEALTH")?.unwrap_or_else(|| "127.0.0.1:8008".into());
+        let backups = Plan::of(flags.backups, &group)?;
+        let restores = backups.as_ref().is_some_and(|plan| plan.restore.is_some());
         Ok(Options {
             data: std::path::absolute(data).map_err(|e| wrong("-D", e))?,
             peers: peers::list(&given(flags.peers, "PGR_PEERS")?.unwrap_or_default())?,
-            may_form: flags.form || is_on("PGR_FORM")?,
+            may_form: flags.form || is_on("PGR_FORM")? || restores,
             group,
             secret: Source::of(flags.secret_file)?,
             tls: tls::Source::of(
@@ -61,8 +64,20 @@ impl Options {
             advertise: address("--advertise", flags.advertise, "PGR_ADVERTISE")?,
             health: Some(health).filter(|health| health != "off"),
             init_scripts: given(flags.init_scripts, "PGR_INIT_SCRIPTS")?,
+            backups,
             server,
         })
+    }
+
+    /// The plan, if this member is to take backups.
+    pub fn scheduled(&self) -> Option<&Plan> {
+        self.backups.as_ref().filter(|plan| plan.schedule.is_some())
+    }
+
+    /// What to restore in place of a new and empty group.
+    pub fn restore(&self) -> Option<(&Plan, &backup::Source)> {
+        let plan = self.backups.as_ref()?;
+        Some((plan, plan.restore.as_ref()?))
     }
 
     /// Whether the server may show other members certificates of the user's.
@@ -70,16 +85,6 @@ impl Options {
         let all = self.server.join(" ").replace('-', "_");
         all.contains("replication_ssl_") || all.contains("config_file")
     }
-}
-
-fn given<T: FromStr<Err: Display>>(flag: Option<T>, variable: &str) -> Result<Option<T>> {
-    if flag.is_some() {
-        return Ok(flag);
-    }
-    let parse = |text: String| {
-        (text.trim().parse()).map_err(|e| wrong(variable, format!("\"{text}\": {e}")))
-    };
-    value(variable)?.map(parse).transpose()
 }
 
 fn is_on(variable: &str) -> Result<bool> {

@@ -1,20 +1,21 @@
 //! The server of a data directory, as a child of `pgr run`.
 
-use super::children::{Child, Kind, is_stopping};
+use super::children::{Child, Kind, is_stopping, output};
 use super::data::PRIVATE;
 use super::log::say;
 use super::options::Options;
 use super::watch::Watch;
-use super::{secret, tls};
+use super::{backup, secret, tls};
 use crate::drain;
 use crate::new_member::{during, program};
 use crate::target::{Answer, Kept, RESTART, SUPERVISED, Target};
-use crate::wait::pause_after;
+use crate::wait::{POLL_INTERVAL, pause_after};
 use local_group::libpq::{Connection, Ping};
 use local_group::{LocalGroupError, Result};
 use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
 use std::cell::RefCell;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
@@ -52,17 +53,10 @@ fn postgres(options: &Options) -> Result<Command> {
 /// The value that a server would start with.
 pub fn setting(options: &Options, name: &str) -> Result<String> {
     let step = "reading the server's configuration";
-    let output = postgres(options)?
-        .args(["-C", name])
-        .output()
+    let mut value = Vec::new();
+    (output(step, postgres(options)?.args(["-C", name]))?.read_to_end(&mut value))
         .map_err(during(step))?;
-    if !output.status.success() {
-        return Err(LocalGroupError::new(
-            step,
-            String::from_utf8_lossy(&output.stderr),
-        ));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim_end().into())
+    Ok(String::from_utf8_lossy(&value).trim_end().into())
 }
 
 /// The id of a killed postmaster, if it seems alive: nobody has reaped it yet, or a thread of ours
@@ -104,7 +98,22 @@ impl Server {
             command.arg(format!("--{SUPERVISED}=on"));
             watch.store_certificates()?;
             command.args(options.tls.iter().flat_map(|_| tls::arguments()));
+            if let Some(plan) = options.scheduled() {
+                for name in ["archive_command", "archive_library"] {
+                    if !setting(options, name)?.is_empty() {
+                        say(&format!(
+                            "warning: the backups of pgr take the place of {name}"
+                        ));
+                    }
+                }
+                let timeout = setting(options, "archive_timeout")?;
+                command.args(backup::server_arguments(&plan.repository, &timeout)?);
+            } else if options.restore().is_some() {
+                // The restored configuration may name an archive of the original.
+                command.arg("--archive_mode=off");
+            }
         }
+        command.stdout(std::io::stderr());
         if sockets == "/tmp" && access(SYSTEM_SOCKETS, AccessFlags::W_OK).is_ok() {
             command.arg(format!("--unix_socket_directories=/tmp,{SYSTEM_SOCKETS}"));
         }
@@ -162,6 +171,25 @@ impl Server {
     /// Waits until the server takes a connection.
     pub fn session(&self) -> Result<Connection> {
         self.until(|_| self.target.open_any())
+    }
+
+    /// Waits until the server has removed a file.
+    pub fn until_gone(&self, file: &Path) -> Result<()> {
+        while file.exists() {
+            if let Some(status) = self.attend(POLL_INTERVAL) {
+                return Err(LocalGroupError::new("the server has ended", status));
+            }
+        }
+        Ok(())
+    }
+
+    /// A fast shutdown.
+    pub fn stop(self) -> Result<()> {
+        self.child.send(Signal::SIGINT);
+        match self.end() {
+            status if status.success() => Ok(()),
+            status => Err(LocalGroupError::new("stopping the server", status)),
+        }
     }
 
     pub fn end(self) -> ExitStatus {

@@ -1,5 +1,6 @@
 //! The way from any data directory to a member that is online.
 
+use super::backup::{self, Current};
 use super::children;
 use super::data::{Content, Data, FORMING};
 use super::founding::{self, Way};
@@ -7,6 +8,7 @@ use super::initialize::Recipe;
 use super::log::{notify, say};
 use super::options::Options;
 use super::place::Place;
+use super::recover::Recovery;
 use super::server::{self, Purpose, Server};
 use super::watch::Watch;
 use crate::arguments::Run;
@@ -44,6 +46,11 @@ pub fn run(flags: Run) -> Result<()> {
     if let Some(address) = &options.health {
         let (listener, target) = (health::listen(address)?, target.clone());
         std::thread::spawn(move || health::answer(&listener, target));
+    }
+    if let Some(plan) = &options.backups
+        && let Some(schedule) = plan.schedule
+    {
+        backup::spawn(plan.repository.clone(), schedule, target.clone());
     }
     let machine = Machine {
         options,
@@ -100,12 +107,7 @@ impl Machine {
             || matches!(network, Some(Network::Tcp { seeds, .. }) if !seeds.is_empty());
         let server = Server::start(options, &self.watch, &self.target, Purpose::Clients)?;
         if forms {
-            let mut session = server.session()?;
-            let group = identifier(&options.group);
-            data.mark(FORMING)?;
-            (session.execute(&format!("ALTER SYSTEM START REPLICATION IN GROUP {group}")))
-                .map_err(during("forming the group"))?;
-            say(&format!("formed the group {group}"));
+            self.form(&server)?;
         }
         if group_file::exists(&data.path) {
             data.unmark(FORMING)?;
@@ -115,12 +117,32 @@ impl Machine {
         Ok(server)
     }
 
+    fn form(&self, server: &Server) -> Result<()> {
+        let (step, group) = ("forming the group", identifier(&self.options.group));
+        let statement = format!("ALTER SYSTEM START REPLICATION IN GROUP {group}");
+        let mut session = server.session()?;
+        self.data.mark(FORMING)?;
+        match session.execute(&statement) {
+            // Restored data may have a prepared transaction, or half of a concurrent build. Only
+            // the user can decide on these, and needs a server for it.
+            Err(_) if self.options.restore().is_some() => server.until(|session| {
+                (session.execute(&statement)).map_err(|why| format!("{step}: {why}"))
+            })?,
+            outcome => outcome.map_err(during(step))?,
+        }
+        say(&format!("formed the group {group}"));
+        Ok(())
+    }
+
     /// Fills and configures the data directory. Returns whether its server is to form the group.
     fn prepare(&self) -> Result<bool> {
         let (options, data) = (&self.options, &self.data);
         let content = data.content()?;
         data.mend_modes()?;
         self.end_drain()?;
+        if !Current::is_unbroken(&data.path) {
+            data.unmark(Current::FILE)?;
+        }
         let former = if content == Content::Empty {
             None
         } else {
@@ -140,6 +162,10 @@ impl Machine {
                 ));
             }
             let place = Place::find(options, network.and_then(Network::advertised))?;
+            if network.and_then(Network::advertised) != Some(&place.own) {
+                // This may be a snapshot of a member that still archives.
+                data.unmark(Current::FILE)?;
+            }
             forms = is_new && self.find_group(&place, content)?;
             let kept = former.as_ref().filter(|_| options.secret.is_none());
             let gcs = place.gcs(kept.map_or(DEFAULT_SECRET, |former| &former.secret));
@@ -168,10 +194,15 @@ impl Machine {
         if content == Content::Ungrouped && !(options.may_form && place.is_first()) {
             return refuse("from which only the first peer can form one, with --form");
         }
-        match (
-            founding::decide(place, &self.watch, content, options)?,
-            content,
-        ) {
+        if content == Content::Ungrouped && options.restore().is_some() && !data.has(FORMING) {
+            let why = "it has data, and --restore needs an empty folder";
+            return Err(wrong(&data.path.display().to_string(), why));
+        }
+        let way = founding::decide(place, &self.watch, content, options)?;
+        if let (Way::Form, Some(plan)) = (&way, options.scheduled()) {
+            backup::check_name(&plan.repository, &options.group)?;
+        }
+        match (way, content) {
             (Way::Join(member), Content::Empty) => {
                 say(&format!("joining the group of {member} as {}", place.own));
                 self.recipe
@@ -179,14 +210,25 @@ impl Machine {
                     .map(|()| false)
             }
             (Way::Join(member), _) => refuse(&format!("but {member} is a member of one")),
-            (Way::Form, Content::Empty) => {
-                say("making the data of a new group");
-                self.recipe
-                    .make_first(data, &place.own.host, options, &self.watch, &self.target)
-                    .map(|()| true)
-            }
+            (Way::Form, Content::Empty) => self.make_first(&place.own.host).map(|()| true),
             (Way::Form, _) => Ok(true),
         }
+    }
+
+    fn make_first(&self, host: &str) -> Result<()> {
+        let (options, data, watch) = (&self.options, &self.data, &self.watch);
+        if let Some((plan, source)) = options.restore() {
+            let wal = self.recipe.wal.as_deref();
+            let recovery = Recovery {
+                data,
+                options,
+                watch,
+                wal,
+            };
+            return recovery.make_first(plan, source, host);
+        }
+        say("making the data of a new group");
+        (self.recipe).make_first(data, host, options, watch, &self.target)
     }
 
     fn end_drain(&self) -> Result<()> {
@@ -215,6 +257,12 @@ impl Machine {
             return Ok("the server is ready; it is no member of a group".into());
         }
         let report = wait::online(session)?;
+        if self.options.restore().is_some() && report.group != self.options.group {
+            say(&format!(
+                "warning: group {} is still there, and a restore needs all machines empty",
+                report.group
+            ));
+        }
         Ok(format!(
             "member {} of group {} is {}",
             report.member_id, report.group, report.state

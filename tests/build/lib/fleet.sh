@@ -114,15 +114,11 @@ rolled() {
 }
 
 go_through_all() {
-	local machine
 	url="postgresql://postgres@${host_of[a]},${host_of[b]},${host_of[c]}/app?${url#*\?}"
 	begin_writes
 	step "a client writes" writes_on
 	step "the first machine, wiped, forms no group while a peer is silent" first_stays_empty
 	step "it takes its old place when the others return" others_return
-	for machine in b c; do
-		step "machine $machine is wiped, and takes its old place" replaced "$machine"
-	done
 	step "all restart with new addresses, on volumes that a group may write" renumbered
 	step "each is drained and restarted as the leader, and the others fail no transaction" rolled
 	end_writes

@@ -63,6 +63,14 @@ needs_root_and() { # programs…
 	done
 }
 
+# Puts a pgBackRest that knows PostgreSQL 18 into PATH. One that it has to build is kept.
+find_pgbackrest() {
+	PATH=$trees/pgbackrest:$PATH
+	printf '%s\n' 'pgBackRest 2.55' "$(pgbackrest version 2>/dev/null)" | sort -CV ||
+		OPTIMIZATION=0 "$top/scripts/pgbackrest" "$trees/pgbackrest" >"$work/log" 2>&1 || return 1
+	hash -r
+}
+
 # Reports tests that can't run here.
 skip() { # name, reason
 	echo "ok - $1 # SKIP $2"

@@ -1,0 +1,146 @@
+//! The repository, through the commands of pgBackRest.
+
+use super::stanza::{Backup, Name, Stanza};
+use crate::environment::wrong;
+use crate::new_member::during;
+use crate::run::children;
+use local_group::Result;
+use serde_json::Value;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+pub const PROGRAM: &str = "pgbackrest";
+/// The first version that knows PostgreSQL 18.
+const VERSION_MIN: [u32; 2] = [2, 55];
+
+/// Keys of a backup's annotations.
+pub const GID_BEFORE: &str = "gid-before";
+pub const GID_AFTER: &str = "gid-after";
+
+/// The status of a stanza that `info` could not read.
+const UNREADABLE: u64 = 99;
+
+#[derive(Clone)]
+pub struct Repository {
+    pub folder: Option<PathBuf>,
+    pub config: Option<PathBuf>,
+}
+
+impl Repository {
+    pub fn of(folder: Option<PathBuf>, config: Option<PathBuf>) -> Result<Option<Repository>> {
+        // pgBackRest refuses relative paths, and doubled slashes.
+        let absolute = |flag, path: Option<PathBuf>| match path.map(std::path::absolute) {
+            None => Ok(None),
+            Some(Ok(path)) if path.to_str().is_some() => Ok(Some(path.components().collect())),
+            Some(Ok(_)) => Err(wrong(flag, "it is not in UTF-8")),
+            Some(Err(e)) => Err(wrong(flag, e)),
+        };
+        let folder = absolute("--backup-dir", folder)?;
+        let config = absolute("--backup-config", config)?;
+        Ok((folder.is_some() || config.is_some()).then_some(Repository { folder, config }))
+    }
+
+    /// The arguments of a command. It writes only warnings and errors, and those to stderr.
+    pub fn arguments(&self, command: &str, stanza: Option<&Name>) -> Vec<String> {
+        let config = |file: &PathBuf| format!("--config={}", file.display());
+        let mut all = vec![
+            command.into(),
+            self.config.as_ref().map_or("--no-config".into(), config),
+            "--log-level-console=off".into(),
+            "--log-level-stderr=warn".into(),
+            "--log-level-file=off".into(),
+        ];
+        all.extend((self.folder.iter()).map(|at| format!("--repo1-path={}", at.display())));
+        all.extend(stanza.map(|name| format!("--stanza={name}")));
+        all
+    }
+
+    pub fn command(&self, command: &str, stanza: Option<&Name>) -> Command {
+        let mut program = Command::new(PROGRAM);
+        (program.args(self.arguments(command, stanza)))
+            .env_remove("PGBACKREST_STANZA")
+            .stdin(Stdio::null());
+        program
+    }
+
+    /// Runs a command for a stanza in the first repository of the configuration.
+    pub fn run(&self, command: &str, stanza: &Name, arguments: &[&str]) -> Result<File> {
+        let mut program = self.command(command, Some(stanza));
+        output(command, program.arg("--repo=1").args(arguments))
+    }
+
+    /// The stanzas that `pgr run` has made, of all groups.
+    pub fn stanzas(&self) -> Result<Vec<Stanza>> {
+        let step = "reading the repository";
+        check_version()?;
+        if let Some(folder) = &self.folder {
+            // pgBackRest would take a missing mount for an empty repository.
+            std::fs::read_dir(folder).map_err(during(&format!("reading {}", folder.display())))?;
+        }
+        let mut info = self.command("info", None);
+        let info = output("info", info.args(["--repo=1", "--output=json"]))?;
+        let all: Vec<Value> =
+            serde_json::from_reader(io::BufReader::new(info)).map_err(during(step))?;
+        if let Some(whole) = all.iter().find(|stanza| stanza["name"] == "[invalid]") {
+            return Err(during(step)(trouble(whole).unwrap_or_default()));
+        }
+        Ok(all.iter().filter_map(stanza).collect())
+    }
+
+    /// `data` is any data directory; pgBackRest only asks for one.
+    pub fn delete(&self, stanza: &Name, data: &Path) -> Result<()> {
+        output("stop", &mut self.command("stop", Some(stanza)))?;
+        let data = format!("--pg1-path={}", data.display());
+        (self.run("stanza-delete", stanza, &["--force", &data])).map(drop)
+    }
+}
+
+pub fn output(command: &str, program: &mut Command) -> Result<File> {
+    children::output(&format!("running {PROGRAM} {command}"), program)
+}
+
+fn check_version() -> Result<()> {
+    let [major, minor] = VERSION_MIN;
+    let refuse = |found: &str| {
+        let why = format!("backups need pgBackRest {major}.{minor} or later in PATH: {found}");
+        wrong(PROGRAM, why)
+    };
+    let said = output("version", Command::new(PROGRAM).arg("version"));
+    let said = io::read_to_string(said.map_err(|e| refuse(&e.cause))?).unwrap_or_default();
+    let numbers = said.split(|c: char| !c.is_ascii_digit());
+    let version = Vec::from_iter(numbers.filter_map(|number| number.parse::<u32>().ok()));
+    if version[..] < VERSION_MIN[..] {
+        return Err(refuse(&format!("this is {}", said.trim())));
+    }
+    Ok(())
+}
+
+fn trouble(stanza: &Value) -> Option<String> {
+    let message = stanza["repo"][0]["status"]["message"].as_str();
+    (stanza["status"]["code"] == UNREADABLE).then(|| message.unwrap_or_default().into())
+}
+
+fn stanza(info: &Value) -> Option<Stanza> {
+    let backups = info["backup"].as_array().into_iter().flatten();
+    Some(Stanza {
+        name: Name::parse(info["name"].as_str()?)?,
+        archive: info["archive"][0]["id"].as_str().map(Into::into),
+        backups: backups.filter_map(backup).collect(),
+        trouble: trouble(info),
+    })
+}
+
+fn backup(info: &Value) -> Option<Backup> {
+    let gid = |key: &str| info["annotation"][key].as_str()?.parse().ok();
+    Some(Backup {
+        label: info["label"].as_str()?.into(),
+        is_full: info["type"] == "full",
+        start: info["timestamp"]["start"].as_i64()?,
+        stop: info["timestamp"]["stop"].as_i64()?,
+        first_segment: info["archive"]["start"].as_str()?.into(),
+        gid_before: gid(GID_BEFORE).unwrap_or(0),
+        gid_after: gid(GID_AFTER),
+    })
+}

@@ -1,0 +1,259 @@
+//! Chooses the backups from which a group can be restored, and fetches one.
+
+use super::archive::shell_command;
+use super::moment::Moment;
+use super::plan::Goal;
+use super::reach::{Commit, last_commit};
+use super::repository::{PROGRAM, Repository};
+use super::stanza::{Backup, Name, Stanza, spelled};
+use crate::new_member::{during, empty};
+use crate::target::Answer;
+use local_group::Result;
+use local_group::libpq::Connection;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::Path;
+
+/// A backup whose archive leads to the goal.
+pub struct Restore<'a> {
+    repository: &'a Repository,
+    goal: Goal,
+    stanza: Name,
+    label: String,
+    /// The archive has this GID.
+    gid: u64,
+    /// Its last commit, unless there was none since the backup has begun.
+    last: Option<Commit>,
+}
+
+impl<'a> Restore<'a> {
+    /// All ways to the goal, from the newest backup; at least one. `source` names a group or a
+    /// stanza. The folder `scratch` is empty before and after.
+    pub fn choose(
+        repository: &'a Repository,
+        source: &str,
+        goal: Goal,
+        scratch: &Path,
+    ) -> Result<Vec<Restore<'a>>> {
+        let step = format!("restoring {source} to {goal}");
+        let all = repository.stanzas()?;
+        let mut ways = Vec::new();
+        for (stanza, backup) in starts(&all, source, goal).map_err(during(&step))? {
+            let last = last_commit(repository, stanza, backup, scratch)?;
+            empty(scratch, None).map_err(during(&step))?;
+            ways.push(Restore {
+                repository,
+                goal,
+                stanza: stanza.name.clone(),
+                label: backup.label.clone(),
+                gid: last.as_ref().map_or(backup.gid_before, |last| last.gid),
+                last,
+            });
+        }
+        arriving(ways).map_err(during(&step))
+    }
+
+    /// Fills an empty folder. Returns the arguments with which a server recovers from it.
+    pub fn fetch(&self, folder: &Path, wal: Option<&Path>) -> Result<Vec<String>> {
+        let place = format!("--pg1-path={}", folder.display());
+        let set = format!("--set={}", self.label);
+        let link = wal.map(|wal| format!("--link-map=pg_wal={}", wal.display()));
+        // The settings of recovery stay out of the files, where they would outlast it.
+        let mut arguments = vec!["--type=none", &place, &set];
+        arguments.extend(link.as_deref());
+        self.repository.run("restore", &self.stanza, &arguments)?;
+        std::fs::write(folder.join("recovery.signal"), "")
+            .map_err(during("asking for recovery"))?;
+        let mut get = vec![PROGRAM.into()];
+        get.extend(self.repository.arguments("archive-get", Some(&self.stanza)));
+        get.push(place);
+        let mut all = vec![
+            format!("--restore_command={} %f %p", shell_command(&get)?),
+            "--recovery_target_timeline=current".into(),
+            "--recovery_target_inclusive=on".into(),
+            "--recovery_target_action=promote".into(),
+            // Otherwise settings such as max_connections would have to match the original's.
+            "--hot_standby=off".into(),
+            // With this, the server parts from the group of the backup when recovery ends.
+            "--replication_gcs=".into(),
+            "--max_logical_replication_workers=0".into(),
+        ];
+        match self.goal {
+            Goal::Latest => {}
+            Goal::Time(time) => all.push(format!("--recovery_target_time={time}")),
+            Goal::Gid(gid) => all.push(format!("--recovery_target_gid={gid}")),
+        }
+        Ok(all)
+    }
+
+    /// Without a target, PostgreSQL takes a missing segment for the end of the archive.
+    pub fn check(&self, recovered: &mut Connection) -> Result<()> {
+        let step = "checking the restored data";
+        let (Goal::Latest, Some(Commit { lsn, gid, .. })) = (self.goal, &self.last) else {
+            return Ok(());
+        };
+        let sql = format!("SELECT pg_last_wal_replay_lsn() > '{lsn}'");
+        if recovered.query_one(&sql).map_err(during(step))?.is_true(0) {
+            return Ok(());
+        }
+        let why = format!("recovery has ended before GID {gid}, so the archive has a gap");
+        Err(during(step)(why))
+    }
+}
+
+impl fmt::Display for Restore<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "backup {} of stanza {} to ", self.label, self.stanza)?;
+        match (self.goal, &self.last) {
+            (Goal::Latest, Some(last)) => write!(f, "its end, GID {} of {}", last.gid, last.time),
+            (Goal::Latest, None) => write!(f, "its end, GID {}", self.gid),
+            (goal, _) => goal.fmt(f),
+        }
+    }
+}
+
+/// Each stanza's last backup before the goal, from the newest.
+fn starts<'a>(
+    all: &'a [Stanza],
+    source: &str,
+    goal: Goal,
+) -> Answer<Vec<(&'a Stanza, &'a Backup)>> {
+    let group = spelled(source);
+    let is_meant = |name: &Name| name.group == group || name.to_string() == source;
+    let meant = Vec::from_iter(all.iter().filter(|stanza| is_meant(&stanza.name)));
+    for stanza in &meant {
+        if let Some(why) = &stanza.trouble {
+            return Err(format!(
+                "stanza {} may have more than others, but can't be read; to do without it, name \
+                 another stanza in --restore: {why}",
+                stanza.name
+            ));
+        }
+    }
+    let backups = meant.iter().flat_map(|stanza| &stanza.backups);
+    let Some(oldest) = backups.min_by_key(|backup| backup.stop) else {
+        let usable = all.iter().filter(|stanza| !stanza.backups.is_empty());
+        let groups = BTreeSet::from_iter(usable.map(|stanza| &*stanza.name.group));
+        return Err(match Vec::from_iter(groups).join(", ") {
+            none if none.is_empty() => "the repository has no backups".into(),
+            groups => format!("the repository has only backups of {groups}"),
+        });
+    };
+    let end = |backup: &Backup| Moment::of_seconds(backup.stop + 1);
+    let is_before = |backup: &&Backup| match goal {
+        Goal::Latest => true,
+        Goal::Time(time) => end(backup) <= time,
+        Goal::Gid(gid) => backup.gid_after.is_some_and(|after| after < gid),
+    };
+    let start = |stanza: &'a Stanza| Some((stanza, stanza.backups.iter().rfind(is_before)?));
+    let mut starts = Vec::from_iter(meant.into_iter().filter_map(start));
+    starts.sort_by_key(|(_, backup)| Reverse(backup.stop));
+    // GIDs begin anew when a group takes over the name of its predecessor.
+    let newest = starts.iter().max_by_key(|(stanza, _)| stanza.name.created);
+    let Some(id) = newest.map(|(stanza, _)| stanza.name.group_id) else {
+        let gid = oldest.gid_after.map(|gid| format!(", or GID {}", gid + 1));
+        let (time, gid) = (end(oldest), gid.unwrap_or_default());
+        return Err(format!(
+            "the earliest that the backups allow is {time}{gid}"
+        ));
+    };
+    starts.retain(|(stanza, _)| stanza.name.group_id == id);
+    Ok(starts)
+}
+
+/// Keeps the ways whose archive leads far enough.
+fn arriving(mut ways: Vec<Restore>) -> Answer<Vec<Restore>> {
+    let end = ways.iter().map(|way| way.gid).max().unwrap_or_default();
+    let mut commits = ways.iter().filter_map(|way| way.last.as_ref());
+    let time = commits.find(|last| last.gid == end).map(|last| last.time);
+    ways.retain(|way| match way.goal {
+        Goal::Latest => way.gid == end,
+        Goal::Gid(gid) => way.gid >= gid,
+        // Recovery knows that it has all commits up to a time when it meets a later one.
+        Goal::Time(time) => way.last.as_ref().is_some_and(|last| last.time > time),
+    });
+    if ways.is_empty() {
+        let time = time.map(|time| format!(" of {time}")).unwrap_or_default();
+        return Err(format!(
+            "the archives have no later commit than GID {end}{time}; without --restore-to, you \
+             get all that they have"
+        ));
+    }
+    Ok(ways)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each backup is given by its end, and the GID by then.
+    fn stanza(name: &str, backups: &[(i64, u64)]) -> Stanza {
+        let backup = |(stop, gid): &(i64, u64)| Backup {
+            stop: *stop,
+            gid_after: Some(*gid),
+            ..Backup::default()
+        };
+        Stanza {
+            name: Name::parse(name).expect(name),
+            archive: None,
+            backups: backups.iter().map(backup).collect(),
+            trouble: None,
+        }
+    }
+
+    #[test]
+    fn a_newer_backup_does_not_win_over_a_longer_archive() {
+        let repository = Repository {
+            folder: None,
+            config: None,
+        };
+        let gids = |goal| {
+            let way = |gid: u64| Restore {
+                repository: &repository,
+                goal,
+                stanza: stanza("main-000000000000000a-m1-1", &[]).name,
+                label: String::new(),
+                gid,
+                last: Some(Commit {
+                    gid,
+                    time: Moment::of_seconds(gid.cast_signed()),
+                    lsn: String::new(),
+                }),
+            };
+            let ways = arriving([10, 30, 20].map(way).into())?;
+            Ok::<_, String>(Vec::from_iter(ways.iter().map(|way| way.gid)))
+        };
+        assert_eq!(gids(Goal::Latest), Ok(vec![30]));
+        assert_eq!(gids(Goal::Gid(20)), Ok(vec![30, 20]));
+        assert_eq!(gids(Goal::Time(Moment::of_seconds(20))), Ok(vec![30]));
+        assert!(gids(Goal::Gid(31)).is_err_and(|why| why.contains("than GID 30 of 1970")));
+    }
+
+    #[test]
+    fn a_restore_starts_before_its_goal_and_stays_in_one_group() {
+        let mut all = [
+            stanza("main-000000000000000a-m1-1", &[(10, 5), (30, 50)]),
+            stanza("main-000000000000000a-m2-2", &[(11, 6), (20, 40)]),
+            stanza("main-000000000000000b-m1-40", &[(41, 7)]),
+            stanza("trial-000000000000000c-m1-50", &[(51, 0)]),
+        ];
+        let ends = |all: &[Stanza], source, goal| {
+            let found = starts(all, source, goal)?;
+            Ok::<_, String>(Vec::from_iter(found.iter().map(|(_, backup)| backup.stop)))
+        };
+        let at = |seconds| Goal::Time(Moment::of_seconds(seconds));
+        assert_eq!(ends(&all, "main", Goal::Latest), Ok(vec![41]));
+        assert_eq!(ends(&all, "main", at(31)), Ok(vec![30, 20]));
+        assert_eq!(ends(&all, "main", at(30)), Ok(vec![20, 10]));
+        assert_eq!(ends(&all, "main", Goal::Gid(6)), Ok(vec![10]));
+        let second = "main-000000000000000a-m2-2";
+        assert_eq!(ends(&all, second, Goal::Gid(45)), Ok(vec![20]));
+        let why = |all: &[Stanza], source, goal| ends(all, source, goal).unwrap_err();
+        assert!(why(&all, "main", at(10)).ends_with("1970-01-01 00:00:11+00, or GID 6"));
+        assert!(why(&all, "mian", Goal::Latest).ends_with("only backups of main, trial"));
+        all[0].trouble = Some("damaged".into());
+        assert!(why(&all, "main", Goal::Latest).contains("can't be read"));
+        assert_eq!(ends(&all, second, Goal::Latest), Ok(vec![20]));
+    }
+}

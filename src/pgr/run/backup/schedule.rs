@@ -1,0 +1,329 @@
+//! The thread that gives a member its stanza, takes its backups, and lets old ones expire.
+//!
+//! What is due follows from the repository, so nothing is lost when `pgr run` ends. The thread
+//! shows its state as the `application_name` of its session. Every role can read that, it needs no
+//! write, and it can't outlive the thread.
+
+use super::moment::now;
+use super::plan::Schedule;
+use super::repository::{GID_AFTER, GID_BEFORE, Repository, output};
+use super::stanza::{Current, Name, Stanza, spelled};
+use crate::new_member::during;
+use crate::report::Report;
+use crate::run::children::is_stopping;
+use crate::run::log::say;
+use crate::target::{RESTART, Target};
+use local_group::libpq::Connection;
+use local_group::{LocalGroupError, Result};
+use pgr_core::datadir::group_file::{self, INVITATION, State};
+use pgr_core::gcs::options::DEFAULT_SECRET;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const TICK: Duration = Duration::from_secs(2);
+/// The repository is read at least this often, so that its loss shows.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// The pause after a first failure. It doubles with each further one.
+const FIRST_RETRY: Duration = Duration::from_secs(4);
+/// A backup keeps its session idle for as long as it copies.
+const PATIENT: &str = "-c idle_session_timeout=0 -c statement_timeout=0 -c transaction_timeout=0";
+
+const MEMBER: &str = "SELECT member_id, last_committed_gid,
+        left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), current_setting('data_directory')
+    FROM pg_stat_get_replication_group()
+    WHERE state IN ('online', 'draining', 'drained') AND NOT pg_is_in_recovery()";
+
+/// A member that has all the group's data.
+struct Member {
+    group: String,
+    group_id: u64,
+    id: u16,
+    gid: u64,
+    timeline: String,
+    /// As the server spells it, on which pgBackRest insists.
+    data: PathBuf,
+}
+
+struct Scheduler {
+    repository: Repository,
+    schedule: Schedule,
+    /// When the last backup has ended.
+    last: Option<i64>,
+    /// When to read the repository again.
+    next: Instant,
+    /// The pause after the last attempt, if that has failed.
+    retry: Option<Duration>,
+}
+
+pub fn spawn(repository: Repository, schedule: Schedule, target: Target) {
+    let mut scheduler = Scheduler {
+        repository,
+        schedule,
+        last: None,
+        next: Instant::now(),
+        retry: None,
+    };
+    std::thread::spawn(move || {
+        while !is_stopping() {
+            if let Ok(mut session) = target.open() {
+                // The server has ended. Its own log says why.
+                let _ = scheduler.serve(&mut session);
+            }
+            std::thread::sleep(TICK);
+        }
+    });
+}
+
+/// Refuses a name under which the repository has backups. Those of a new group would pass for
+/// later ones of the old group.
+pub fn check_name(repository: &Repository, group: &str) -> Result<()> {
+    let name = spelled(group);
+    if !(repository.stanzas()?.iter()).any(|stanza| stanza.name.group == name) {
+        return Ok(());
+    }
+    let why = format!(
+        "the repository has backups of an earlier group {group}. To get its data back, use \
+         --restore {group} and a new name in --group; to begin anew, choose another name"
+    );
+    Err(LocalGroupError::new("checking the group's name", why))
+}
+
+impl Member {
+    fn ask(session: &mut Connection) -> Result<Option<Member>> {
+        let step = "asking the member";
+        let Some(row) = session.query_opt(MEMBER).map_err(during(step))? else {
+            return Ok(None);
+        };
+        let data = PathBuf::from(row.text(3));
+        let state = State::read(&data).map_err(during(step))?;
+        Ok(state.map(|state| Member {
+            group: spelled(&state.name),
+            group_id: state.group.0,
+            id: row.number(0).unwrap_or_default(),
+            gid: row.number(1).unwrap_or_default(),
+            timeline: row.text(2).into(),
+            data,
+        }))
+    }
+
+    /// The stanza to which it archives.
+    fn stanza(&self) -> Result<Option<Name>> {
+        let is_own = |current: &Current| {
+            (current.name.group_id, current.name.member) == (self.group_id, self.id)
+                && current.timeline == self.timeline
+        };
+        Ok((Current::read(&self.data)?.filter(is_own)).map(|current| current.name))
+    }
+
+    /// Whether its group may use its name in the repository. It may also take the name over from
+    /// the group that this very data has belonged to, as after a lost majority.
+    fn may_write(&self, stanzas: &[Stanza]) -> Result<bool> {
+        let former = Current::read(&self.data)?.filter(|former| former.timeline == self.timeline);
+        let former = former.map(|former| former.name.group_id);
+        let is_ours = |id: u64| id == self.group_id || Some(id) == former;
+        Ok(stanzas.is_empty() || stanzas.iter().any(|stanza| is_ours(stanza.name.group_id)))
+    }
+}
+
+impl Scheduler {
+    /// Returns when the session is lost.
+    fn serve(&mut self, session: &mut Connection) -> Result<()> {
+        (session.execute("SET idle_session_timeout = 0")).map_err(during("connecting"))?;
+        while !is_stopping() {
+            match Member::ask(session)? {
+                Some(member) => self.attend(session, &member)?,
+                None => self.tell(session, "waiting")?,
+            }
+            std::thread::sleep(TICK);
+        }
+        Ok(())
+    }
+
+    fn attend(&mut self, session: &mut Connection, member: &Member) -> Result<()> {
+        let is_new = !matches!(member.stanza(), Ok(Some(_)));
+        if Instant::now() >= self.next || is_new && self.retry.is_none() {
+            let outcome = self.work(session, member);
+            // A restart of the server is no failure of backups.
+            Member::ask(session)?;
+            let pause = match outcome {
+                Err(_) if is_stopping() => return Ok(()),
+                Err(error) => {
+                    say(&format!("backups fail: {error}"));
+                    let pause = self.retry.map_or(FIRST_RETRY, |last| last * 2);
+                    *self.retry.insert(pause.min(PAUSE_MAX))
+                }
+                Ok(due) => {
+                    if self.retry.take().is_some() {
+                        say("backups work again");
+                    }
+                    Duration::from_secs((due - now()).try_into().unwrap_or(0)).min(PAUSE_MAX)
+                }
+            };
+            self.next = Instant::now() + pause;
+        }
+        self.tell(session, "ok")
+    }
+
+    fn tell(&self, session: &mut Connection, state: &str) -> Result<()> {
+        let state = self.retry.map_or(state, |_| "failing");
+        let (last, every) = (self.last.unwrap_or(0), self.schedule.interval);
+        let text = format!("pgr backups: {state} last={last} every={every}");
+        (session.execute(&format!("SET application_name = '{text}'")))
+            .map_err(during("telling the state of backups"))
+    }
+
+    /// Returns when the next backup is due.
+    fn work(&mut self, session: &mut Connection, member: &Member) -> Result<i64> {
+        let (mut own, mut others) = self.look(session, member)?;
+        if self.schedule.due(&own.backups, now()) <= now() {
+            self.tell(session, "running")?;
+            self.back_up(session, member, &own)?;
+            (own, others) = self.look(session, member)?;
+        }
+        let is_same = |now: &Member| {
+            now.stanza()
+                .is_ok_and(|name| name.as_ref() == Some(&own.name))
+        };
+        if let Some(member) = Member::ask(session)?.filter(is_same) {
+            let note = format!("--annotation={GID_AFTER}={}", member.gid);
+            for backup in own.backups.iter().filter(|old| old.gid_after.is_none()) {
+                let set = format!("--set={}", backup.label);
+                self.repository.run("annotate", &own.name, &[&set, &note])?;
+            }
+            self.expire(session, &member, &own, &others)?;
+        }
+        Ok(self.schedule.due(&own.backups, now()))
+    }
+
+    /// Returns the member's stanza, which it creates if need be, and the others of that name.
+    fn look(&mut self, session: &Connection, member: &Member) -> Result<(Stanza, Vec<Stanza>)> {
+        let name = member.stanza()?;
+        self.last = self.last.filter(|_| name.is_some());
+        let mut all = self.repository.stanzas()?;
+        all.retain(|stanza| stanza.name.group == member.group);
+        let is_own = |stanza: &Stanza| {
+            Some(&stanza.name) == name.as_ref()
+                && (stanza.archive.is_some() || stanza.trouble.is_some())
+        };
+        let own = match all.iter().position(is_own) {
+            Some(at) => all.remove(at),
+            None => self.create(session, member, &all)?,
+        };
+        if let Some(why) = &own.trouble {
+            return Err(during(&format!("reading stanza {}", own.name))(why));
+        }
+        self.last = own.backups.last().map(|backup| backup.stop);
+        Ok((own, all))
+    }
+
+    fn create(&self, session: &Connection, member: &Member, others: &[Stanza]) -> Result<Stanza> {
+        if !member.may_write(others)? {
+            let why = format!(
+                "the repository has backups of another group named {}; use another repository",
+                member.group
+            );
+            return Err(LocalGroupError::new("creating a stanza", why));
+        }
+        let name = Name {
+            group: member.group.clone(),
+            group_id: member.group_id,
+            member: member.id,
+            created: now(),
+        };
+        let command = "stanza-create";
+        output(
+            command,
+            &mut self.connected(command, &name, session, member),
+        )?;
+        let timeline = member.timeline.clone();
+        let current = Current { name, timeline };
+        current.write(&member.data)?;
+        say(&format!("archiving to stanza {}", current.name));
+        Ok(Stanza {
+            name: current.name,
+            archive: None,
+            backups: Vec::new(),
+            trouble: None,
+        })
+    }
+
+    fn back_up(&self, session: &Connection, member: &Member, own: &Stanza) -> Result<()> {
+        let is_full = self.schedule.wants_full(&own.backups, now());
+        let kind = if is_full { "full" } else { "diff" };
+        let mut command = self.connected("backup", &own.name, session, member);
+        command
+            .args([
+                "--repo=1",
+                "--repo1-bundle",
+                "--start-fast",
+                "--no-expire-auto",
+            ])
+            .arg(format!("--type={kind}"))
+            .arg(format!("--annotation={GID_BEFORE}={}", member.gid));
+        // Without these, a copy is no member, can't reach one, and has no stanza.
+        let identity = format!("{}/", group_file::DIR);
+        let left_out = [
+            &identity,
+            DEFAULT_SECRET,
+            INVITATION,
+            Current::FILE,
+            RESTART,
+        ];
+        command.args(left_out.map(|file| format!("--exclude={file}")));
+        output("backup", &mut command)?;
+        say(&format!("took a {kind} backup in stanza {}", own.name));
+        Ok(())
+    }
+
+    /// A stanza that nobody continues goes when this member's own covers the whole retention.
+    fn expire(
+        &self,
+        session: &mut Connection,
+        member: &Member,
+        own: &Stanza,
+        others: &[Stanza],
+    ) -> Result<()> {
+        let needed = self.schedule.fulls_needed(&own.backups, now());
+        let fulls = own.backups.iter().filter(|backup| backup.is_full).count();
+        if let Some(needed) = needed.filter(|needed| *needed < fulls) {
+            let keep = format!("--repo1-retention-full={needed}");
+            let arguments = ["--repo1-retention-full-type=count", &keep];
+            self.repository.run("expire", &own.name, &arguments)?;
+        }
+        // This is later than the list of stanzas, so it knows all their members.
+        let report = Report::ask(session).map_err(during("asking the member"))?;
+        let has_ended = |name: &Name| match name.group_id == member.group_id {
+            true => name.member == member.id || report.members.iter().all(|m| m.id != name.member),
+            // A group that was given up must not take the stanzas of its successor for such.
+            false => name.created < own.name.created,
+        };
+        let horizon = now() - self.schedule.retention;
+        for other in others.iter().filter(|other| has_ended(&other.name)) {
+            let is_old = other.backups.iter().all(|backup| backup.stop < horizon);
+            if needed.is_some() && is_old && other.trouble.is_none() {
+                self.repository.delete(&other.name, &member.data)?;
+                say(&format!("stanza {} has expired", other.name));
+            }
+        }
+        Ok(())
+    }
+
+    /// A command that connects to the server as this session has.
+    fn connected(&self, name: &str, stanza: &Name, like: &Connection, member: &Member) -> Command {
+        let (mut command, way) = (
+            self.repository.command(name, Some(stanza)),
+            like.same_server(),
+        );
+        let value = |key| way.get(key).unwrap_or_default();
+        command.arg("--pg1-path").arg(&member.data);
+        command.args(["--pg1-port", value("port"), "--pg1-user", value("user")]);
+        command
+            .env("PGHOST", value("host"))
+            .env("PGPASSWORD", value("password"))
+            .env("PGOPTIONS", PATIENT)
+            .env_remove("PGHOSTADDR")
+            .env_remove("PGSERVICE");
+        command
+    }
+}

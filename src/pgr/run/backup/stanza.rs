@@ -1,0 +1,126 @@
+//! A stanza has the backups and the WAL of one member, without a gap.
+//!
+//! Invariant: only the data directory that has created a stanza writes to it, and only as long as
+//! it stays in that group and on that timeline, and archives all its WAL. Otherwise it begins
+//! another one.
+
+use crate::new_member::during;
+use local_group::Result;
+use pgr_core::datadir::group_file;
+use std::path::Path;
+use std::{fmt, fs, io};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Name {
+    /// The group's name, as [`spelled`].
+    pub group: String,
+    /// Groups of the same name differ in this. Each counts its own GIDs.
+    pub group_id: u64,
+    pub member: u16,
+    /// Seconds since 1970.
+    pub created: i64,
+}
+
+/// A group's name in characters that every kind of repository takes.
+pub fn spelled(group: &str) -> String {
+    let spell = |byte: u8| match byte {
+        b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'-' => char::from(byte).into(),
+        _ => format!("_{byte:02x}"),
+    };
+    group.bytes().map(spell).collect()
+}
+
+impl Name {
+    /// `None` for a stanza that somebody else has made.
+    pub fn parse(text: &str) -> Option<Name> {
+        let mut parts = text.rsplitn(4, '-');
+        let name = Name {
+            created: parts.next()?.parse().ok()?,
+            member: parts.next()?.strip_prefix('m')?.parse().ok()?,
+            group_id: u64::from_str_radix(parts.next()?, 16).ok()?,
+            group: parts.next()?.into(),
+        };
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (group, id) = (&self.group, self.group_id);
+        write!(f, "{group}-{id:016x}-m{}-{}", self.member, self.created)
+    }
+}
+
+/// What the repository says of a stanza.
+pub struct Stanza {
+    pub name: Name,
+    /// The folder of its WAL. `None` if its creation has not ended.
+    pub archive: Option<String>,
+    /// From the oldest.
+    pub backups: Vec<Backup>,
+    /// Why it can't be read.
+    pub trouble: Option<String>,
+}
+
+#[derive(Default)]
+pub struct Backup {
+    pub label: String,
+    pub is_full: bool,
+    /// Seconds since 1970, rounded down.
+    pub start: i64,
+    pub stop: i64,
+    pub first_segment: String,
+    /// It has this GID for sure.
+    pub gid_before: u64,
+    /// It has no higher one. This is noted after its end.
+    pub gid_after: Option<u64>,
+}
+
+/// The file that names the stanza of a data directory.
+pub struct Current {
+    pub name: Name,
+    /// As in the names of WAL files.
+    pub timeline: String,
+}
+
+impl Current {
+    pub const FILE: &str = "pgr.stanza";
+
+    pub fn read(data: &Path) -> Result<Option<Current>> {
+        let step = format!("reading {}", Current::FILE);
+        let text = match fs::read_to_string(data.join(Current::FILE)) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(during(&step))?,
+        };
+        let current = text.trim().split_once(' ').and_then(|(name, timeline)| {
+            let (name, timeline) = (Name::parse(name)?, timeline.into());
+            Some(Current { name, timeline })
+        });
+        (current.map(Some)).ok_or_else(|| during(&step)("it is damaged; remove it"))
+    }
+
+    pub fn write(&self, data: &Path) -> Result<()> {
+        let text = format!("{} {}\n", self.name, self.timeline);
+        group_file::replace(data, Current::FILE, text.as_bytes())
+            .map_err(during(&format!("writing {}", Current::FILE)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_keeps_its_parts_and_those_of_strangers_are_left_alone() {
+        let name = Name {
+            group: spelled("a-m1 /é"),
+            group_id: 0xab,
+            member: 4,
+            created: 17,
+        };
+        let text = "a-m1_20_2f_c3_a9-00000000000000ab-m4-17";
+        assert_eq!(name.to_string(), text);
+        assert_eq!(Name::parse(text), Some(name));
+        assert_eq!(Name::parse("main-db-m1-2"), None);
+    }
+}

@@ -1,0 +1,76 @@
+//! Fills an empty data directory from the backups of a group.
+//!
+//! Invariant: the data enters the directory only when it has reached its goal and belongs to no
+//! group. Until then it lies in a folder of its own, where its server has no address and no
+//! archive. So a broken attempt leaves what counts as empty.
+
+use super::backup::{Plan, Restore, Source};
+use super::children::is_stopping;
+use super::data::{Data, FORMING, STAGE};
+use super::initialize::finish;
+use super::log::say;
+use super::options::Options;
+use super::server::{Purpose, Server};
+use super::tls;
+use super::watch::Watch;
+use crate::drain;
+use crate::new_member::during;
+use crate::target::Target;
+use local_group::Result;
+use pgr_core::datadir::auto_conf;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+pub struct Recovery<'a> {
+    pub data: &'a Data,
+    pub options: &'a Options,
+    pub watch: &'a Watch,
+    /// Another place for WAL.
+    pub wal: Option<&'a Path>,
+}
+
+impl Recovery<'_> {
+    /// Makes the data of a new group. Where one member's backup fails, another's may do.
+    pub fn make_first(&self, plan: &Plan, source: &Source, host: &str) -> Result<()> {
+        let ways = Restore::choose(&plan.repository, &source.name, source.goal, &self.stage()?)?;
+        for (tried, way) in (1..).zip(&ways) {
+            say(&format!("restoring {way}"));
+            match self.recover(way) {
+                Err(error) if tried < ways.len() && !is_stopping() => say(&error.to_string()),
+                outcome => {
+                    outcome?;
+                    break;
+                }
+            }
+        }
+        self.data.unstage()?;
+        // These were the other machine's.
+        for setting in ["replication_gcs", drain::SETTING] {
+            auto_conf::reset(&self.data.path, setting).map_err(during("resetting settings"))?;
+        }
+        tls::make_own(&self.data.path, host)?;
+        self.data.mark(FORMING)?;
+        finish(self.data)
+    }
+
+    /// Makes the folder anew.
+    fn stage(&self) -> Result<PathBuf> {
+        self.data.begin()?;
+        let stage = self.data.path.join(STAGE);
+        (DirBuilder::new().mode(0o700).create(&stage))
+            .and_then(|()| stage.canonicalize())
+            .map_err(during(&format!("making {}", stage.display())))
+    }
+
+    fn recover(&self, way: &Restore) -> Result<()> {
+        let mut options = self.options.clone();
+        options.data = self.stage()?;
+        options.server.extend(way.fetch(&options.data, self.wal)?);
+        let target = Target::new(Some(options.data.clone()), None)?;
+        let server = Server::start(&options, self.watch, &target, Purpose::Setup)?;
+        server.until_gone(&options.data.join("recovery.signal"))?;
+        way.check(&mut server.session()?)?;
+        server.stop()
+    }
+}
