@@ -72,7 +72,20 @@ url="postgresql://postgres@a,b,c/app?${url#*\?}"
 begin_writes
 step "a client writes" writes_on
 
-# CONFIG
+rejects() { refused 'pg_hba.conf rejects' on d psql -h "$1" -U intern app -c ''; }
+ruled() { operate a "$(recipe configuration 'Rules of access' | grep -v 'config get')" && each rejects a b c; }
+task "a new rule" ruled
+has_setting() { gives 10 ask "$1" 'SHOW max_prepared_transactions'; }
+restarted_all() {
+	local lines
+	lines=$(cat "$homes"/[abc]/log | grep -c no_quorum)
+	operate b "$(recipe configuration 'Parameters that need a restart' | sed 's/--pending/& --grace 0/')" &&
+		writes_on && each has_setting a b c &&
+		[ "$(cat "$homes"/[abc]/log | grep -c no_quorum)" = "$lines" ] &&
+		gives 'members restarted: 0' on a pgr restart -D data --pending
+}
+task "a setting that needs a restart, which never costs the majority" restarted_all
+is_configured() { rejects "$1" && has_setting "$1"; }
 
 has_secret() { cmp -s "$homes/$1/secret" "${data_of[$1]}/pg_group.secret"; }
 rotated() {
@@ -87,7 +100,7 @@ rotated() {
 task "a new secret" rotated
 step "the members have kept their stanzas" gives "$first" each stanza a b c
 
-wiped() { wipe b && start b && is_whole && writes_on; }
+wiped() { wipe b && start b && is_whole && writes_on && is_configured b; }
 task "a wiped machine" wiped
 resynced() {
 	logged ask c 'CREATE EXTENSION injection_points' &&
@@ -100,7 +113,8 @@ step "both begin a new stanza" each 'at_last has_new_stanza' b c
 
 lost() {
 	has_archived a && wipe a && writes_on &&
-		in_gap=$(ask b "INSERT INTO orders VALUES (101); SHOW replication_last_gid" | tail -n 1) &&
+		in_gap=$(on b psql -XqAt -U postgres app -c 'INSERT INTO orders VALUES (101)' \
+			-c 'SHOW replication_last_gid') &&
 		logged ask b 'INSERT INTO orders VALUES (102)' && back_up_again b c
 }
 task "the loss of the member with the oldest backups, while backups go on" lost
@@ -127,7 +141,7 @@ dropped() {
 	logged ask b 'DROP TABLE orders' && each has_archived b c && start_copy "$in_gap" &&
 		count "$(recipe backups 'Get one table back' 2)" &&
 		attempt d bash -e -o pipefail -c "$(recipe backups 'Get one table back' 2)" &&
-		gives 101 orders c && end_copy && gives "$before" ls "$repository/archive" && has_three b
+		gives 101 orders c && end_copy && gives "$before" ls "$repository/archive" && writes_on
 }
 task "a dropped table is carried back, as it was just after that loss" dropped
 out_of_reach() {
@@ -156,12 +170,12 @@ restored() {
 	says a 'starting point-in-time recovery' && crash a && boot a && is_whole
 }
 old_files() { find "$repository" -path '*/main-*' -type f -printf '%p %s %T@\n' | sort | cksum; }
-# From now on the retention is short.
-export PGR_BACKUP_RETENTION=1s
+# The restored group soon lets its backups expire.
+export PGR_BACKUP_INTERVAL=10s PGR_BACKUP_RETENTION=1s
 task "the whole group is restored to just before that, though the restore is killed once" restored
 cp "$work/before" "$homes/d/acknowledged"
-has_moment() { nothing_lost "$1" && gives 101 orders "$1"; }
-step "it has the $(written) rows that were acknowledged by then, and no later one" each has_moment a b c
+has_moment() { nothing_lost "$1" && gives 101 orders "$1" && is_configured "$1"; }
+step "it has the $(written) rows that were acknowledged by then, no later one, and its configuration" each has_moment a b c
 
 not_again() {
 	are_backed_up a && ended=$(stanza a) && logged ask b 'INSERT INTO orders VALUES (104)' &&
@@ -173,7 +187,7 @@ fulls() { find "$repository/backup/$(stanza "$1")" -maxdepth 1 -name '*F' -print
 is_gone() { [ ! -e "$1" ]; }
 expired() {
 	local oldest
-	oldest=$(fulls c | sed -n 1p) && [ -n "$oldest" ] &&
+	are_backed_up c && oldest=$(fulls c | sed -n 1p) && [ -n "$oldest" ] &&
 		at_last is_gone "$repository/backup/$(stanza c)/$oldest" &&
 		at_last is_gone "$repository/archive/$ended" && gives "$untouched" old_files &&
 		attempt d bash -c "$(recipe backups 'Watch the backups')" && grep -q "$(stanza c)" "$work/log"

@@ -234,9 +234,17 @@ pub fn capture(step: &str, command: &mut Command) -> Result<Captured> {
 
 /// Runs a program, and returns its output. If it fails, the error has its messages.
 pub fn output(step: &str, command: &mut Command) -> Result<File> {
-    match capture(step, command)? {
-        ended if ended.status.success() => Ok(ended.stdout),
-        ended if ended.stderr.is_empty() => Err(LocalGroupError::new(step, ended.status)),
-        ended => Err(LocalGroupError::new(step, ended.stderr)),
+    let ended = capture(step, command)?;
+    if ended.status.success() {
+        return Ok(ended.stdout);
     }
+    let why = match ended.stderr {
+        // pgBackRest complains of its options there.
+        none if none.is_empty() => io::read_to_string(ended.stdout.take(4096)).unwrap_or_default(),
+        errors => errors,
+    };
+    Err(match why.trim() {
+        "" => LocalGroupError::new(step, ended.status),
+        why => LocalGroupError::new(step, why),
+    })
 }

@@ -1,9 +1,9 @@
 //! Backups of the group, and its restore. pgBackRest does the copying.
 //!
-//! Members have the same rows, but each writes its own WAL. So an archive belongs to one member, and
-//! no other can continue it: a successor would have nothing to restore until its first backup had
-//! ended. Therefore nobody takes over. Every member keeps a [`stanza`] of its own in one repository,
-//! and a restore chooses among them.
+//! Members have the same rows, but each writes its own WAL. So an archive belongs to one member,
+//! and no other can continue it: a successor would have nothing to restore until its first backup
+//! had ended. Therefore nobody takes over. Every member keeps a stanza of its own in one
+//! repository, and a restore chooses among them.
 
 mod archive;
 mod moment;

@@ -91,7 +91,10 @@ impl Repository {
 
     /// `data` is any data directory; pgBackRest only asks for one.
     pub fn delete(&self, stanza: &Name, data: &Path) -> Result<()> {
-        output("stop", &mut self.command("stop", Some(stanza)))?;
+        // This command concerns only the machine, and refuses a repository.
+        let mut machine = self.clone();
+        machine.folder = None;
+        output("stop", &mut machine.command("stop", Some(stanza)))?;
         let data = format!("--pg1-path={}", data.display());
         (self.run("stanza-delete", stanza, &["--force", &data])).map(drop)
     }
