@@ -36,7 +36,7 @@ group: ""
 restore:
   # The name of that group.
   from: ""
-  # A time with its zone, or a GID; by default the latest state.
+  # A time with its zone, a GID, or latest, which is the default.
   to: ""
 
 storage:

@@ -70,7 +70,9 @@ impl Recovery<'_> {
         let target = Target::new(Some(options.data.clone()), None)?;
         let server = Server::start(&options, self.watch, &target, Purpose::Setup)?;
         server.until_gone(&options.data.join("recovery.signal"))?;
-        way.check(&mut server.session()?)?;
+        let step = "logging in to the restored server, for which POSTGRES_USER and \
+                    POSTGRES_PASSWORD must be those of the old group";
+        way.check(&mut server.session_or_refusal()?.map_err(during(step))?)?;
         server.stop()
     }
 }

@@ -24,6 +24,14 @@ use std::time::{Duration, Instant};
 const SYSTEM_SOCKETS: &str = "/var/run/postgresql";
 /// How often the user's files are read while the server runs.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// Parts of the messages for a login that waiting does not help. libpq gives no SQLSTATE for them.
+const REFUSALS: [&str; 5] = [
+    "does not exist",
+    "is not permitted to log in",
+    "authentication failed",
+    "no password supplied",
+    "pg_hba.conf",
+];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -154,13 +162,18 @@ impl Server {
 
     /// Asks until the answer is good, and logs the bad ones.
     pub fn until<T>(&self, ask: impl Fn(&mut Connection) -> Answer<T>) -> Result<T> {
-        let (begun, mut session) = (Instant::now(), Kept::default());
+        let mut session = Kept::default();
+        self.poll(|| session.or_open(|| self.target.open_any()).and_then(&ask))
+    }
+
+    fn poll<T>(&self, mut ask: impl FnMut() -> Answer<T>) -> Result<T> {
+        let begun = Instant::now();
         loop {
             if let Some(status) = self.attend(pause_after(begun)) {
                 return Err(LocalGroupError::new("the server has ended", status));
             }
             if !is_stopping() {
-                match session.or_open(|| self.target.open_any()).and_then(&ask) {
+                match ask() {
                     Ok(answer) => return Ok(answer),
                     Err(why) => say(&why),
                 }
@@ -171,6 +184,14 @@ impl Server {
     /// Waits until the server takes a connection.
     pub fn session(&self) -> Result<Connection> {
         self.until(|_| self.target.open_any())
+    }
+
+    /// The same, but a refused login is final. This is for a server that the user can't reach.
+    pub fn session_or_refusal(&self) -> Result<Answer<Connection>> {
+        self.poll(|| match self.target.open_any() {
+            Err(why) if !REFUSALS.iter().any(|text| why.contains(text)) => Err(why),
+            outcome => Ok(outcome),
+        })
     }
 
     /// Waits until the server has removed a file.

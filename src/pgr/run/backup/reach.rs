@@ -56,9 +56,12 @@ pub fn last_commit(
             .args(&next)
             .env("TZ", "UTC")
             .env("LC_ALL", "C");
-        // It ends with an error where the WAL ends.
-        let records = children::capture(&step, &mut dump)?.stdout;
-        let lines = BufReader::new(records)
+        let dumped = children::capture(&step, &mut dump)?;
+        if !dumped.status.success() && !is_end_of_wal(&dumped.stderr) {
+            let why = format!("segment {name}: {} ({})", dumped.stderr, dumped.status);
+            return Err(during(&step)(why));
+        }
+        let lines = BufReader::new(dumped.stdout)
             .split(b'\n')
             .map_while(io::Result::ok);
         let commits = lines.filter_map(|line| Commit::parse(&String::from_utf8_lossy(&line)));
@@ -70,6 +73,13 @@ pub fn last_commit(
         }
     }
     Ok(None)
+}
+
+/// Whether `pg_waldump` has failed only for want of records: no whole one begins in the segments,
+/// or zeros follow the last one.
+fn is_end_of_wal(error: &str) -> bool {
+    error.contains("could not find a valid record after")
+        || error.contains("invalid record length at") && error.ends_with("got 0")
 }
 
 /// The segment in a file of the archive, whose name goes on with a checksum.

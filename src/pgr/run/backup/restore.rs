@@ -5,8 +5,10 @@ use super::moment::Moment;
 use super::plan::Goal;
 use super::reach::{Commit, last_commit};
 use super::repository::{PROGRAM, Repository};
-use super::stanza::{Backup, Name, Stanza, spelled};
+use super::stanza::{Backup, Name, Stanza, groups_since, spelled};
 use crate::new_member::{during, empty};
+use crate::run::children::is_stopping;
+use crate::run::log::say;
 use crate::target::Answer;
 use local_group::Result;
 use local_group::libpq::Connection;
@@ -38,10 +40,32 @@ impl<'a> Restore<'a> {
     ) -> Result<Vec<Restore<'a>>> {
         let step = format!("restoring {source} to {goal}");
         let all = repository.stanzas()?;
-        let mut ways = Vec::new();
-        for (stanza, backup) in starts(&all, source, goal).map_err(during(&step))? {
-            let last = last_commit(repository, stanza, backup, scratch)?;
+        let starts = starts(&all, source, goal).map_err(during(&step))?;
+        if let (Goal::Latest, Some((stanza, _))) = (goal, starts.first())
+            && let Some(groups) = newer_groups(&all, &stanza.name.group)
+        {
+            say(&format!(
+                "WARNING: other groups have newer backups than {source}: {groups}. If the group \
+                 went on under one of these names, THIS RESTORE LACKS ALL COMMITS SINCE THEN"
+            ));
+        }
+        let (mut ways, mut damage) = (Vec::new(), None);
+        for (stanza, backup) in starts {
+            let last = last_commit(repository, stanza, backup, scratch);
             empty(scratch, None).map_err(during(&step))?;
+            let last = match last {
+                Ok(last) => last,
+                Err(error) if is_stopping() => return Err(error),
+                Err(error) if goal == Goal::Latest => {
+                    return Err(during(&step)(unreadable(&stanza.name, error)));
+                }
+                // Every stanza that reaches a target has the same commits up to it.
+                Err(error) => {
+                    say(&format!("skipping stanza {}: {error}", stanza.name));
+                    damage = Some(error);
+                    continue;
+                }
+            };
             ways.push(Restore {
                 repository,
                 goal,
@@ -51,7 +75,7 @@ impl<'a> Restore<'a> {
                 last,
             });
         }
-        arriving(ways).map_err(during(&step))
+        arriving(ways).map_err(|why| damage.unwrap_or_else(|| during(&step)(why)))
     }
 
     /// Fills an empty folder. Returns the arguments with which a server recovers from it.
@@ -113,6 +137,21 @@ impl fmt::Display for Restore<'_> {
     }
 }
 
+fn unreadable(stanza: &Name, why: impl fmt::Display) -> String {
+    format!(
+        "stanza {stanza} may have more than others, but can't be read; to do without it, name \
+         another stanza in --restore: {why}"
+    )
+}
+
+/// The groups with a later backup than this one's last. A group gets a new name when it has lost
+/// its majority, and its command line keeps the old one.
+fn newer_groups(all: &[Stanza], group: &str) -> Option<String> {
+    let own = all.iter().filter(|stanza| stanza.name.group == group);
+    let backups = own.flat_map(|stanza| &stanza.backups);
+    groups_since(all, backups.map(|backup| backup.stop).max()?)
+}
+
 /// Each stanza's last backup before the goal, from the newest.
 fn starts<'a>(
     all: &'a [Stanza],
@@ -124,11 +163,7 @@ fn starts<'a>(
     let meant = Vec::from_iter(all.iter().filter(|stanza| is_meant(&stanza.name)));
     for stanza in &meant {
         if let Some(why) = &stanza.trouble {
-            return Err(format!(
-                "stanza {} may have more than others, but can't be read; to do without it, name \
-                 another stanza in --restore: {why}",
-                stanza.name
-            ));
+            return Err(unreadable(&stanza.name, why));
         }
     }
     let backups = meant.iter().flat_map(|stanza| &stanza.backups);
@@ -252,6 +287,9 @@ mod tests {
         let why = |all: &[Stanza], source, goal| ends(all, source, goal).unwrap_err();
         assert!(why(&all, "main", at(10)).ends_with("1970-01-01 00:00:11+00, or GID 6"));
         assert!(why(&all, "mian", Goal::Latest).ends_with("only backups of main, trial"));
+        let newer = "trial (last backup 1970-01-01 00:00:51+00)";
+        assert_eq!(newer_groups(&all, "main").as_deref(), Some(newer));
+        assert_eq!(newer_groups(&all, "trial"), None);
         all[0].trouble = Some("damaged".into());
         assert!(why(&all, "main", Goal::Latest).contains("can't be read"));
         assert_eq!(ends(&all, second, Goal::Latest), Ok(vec![20]));

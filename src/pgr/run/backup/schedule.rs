@@ -7,7 +7,7 @@
 use super::moment::now;
 use super::plan::Schedule;
 use super::repository::{GID_AFTER, GID_BEFORE, Repository, output};
-use super::stanza::{Current, Name, Stanza, spelled};
+use super::stanza::{Current, Name, Stanza, groups_since, spelled};
 use crate::new_member::during;
 use crate::report::Report;
 use crate::run::children::is_stopping;
@@ -16,7 +16,7 @@ use crate::target::{RESTART, Target};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
 use pgr_core::datadir::group_file::{self, INVITATION, State};
-use pgr_core::gcs::options::DEFAULT_SECRET;
+use pgr_core::gcs::options::{self as gcs, DEFAULT_SECRET};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -30,7 +30,8 @@ const FIRST_RETRY: Duration = Duration::from_secs(4);
 const PATIENT: &str = "-c idle_session_timeout=0 -c statement_timeout=0 -c transaction_timeout=0";
 
 const MEMBER: &str = "SELECT member_id, last_committed_gid,
-        left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), current_setting('data_directory')
+        left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), current_setting('data_directory'),
+        current_setting('replication_gcs')
     FROM pg_stat_get_replication_group()
     WHERE state IN ('online', 'draining', 'drained') AND NOT pg_is_in_recovery()";
 
@@ -43,6 +44,8 @@ struct Member {
     timeline: String,
     /// As the server spells it, on which pgBackRest insists.
     data: PathBuf,
+    /// The value of `replication_gcs`.
+    gcs: String,
 }
 
 struct Scheduler {
@@ -78,13 +81,15 @@ pub fn spawn(repository: Repository, schedule: Schedule, target: Target) {
 /// Refuses a name under which the repository has backups. Those of a new group would pass for
 /// later ones of the old group.
 pub fn check_name(repository: &Repository, group: &str) -> Result<()> {
-    let name = spelled(group);
-    if !(repository.stanzas()?.iter()).any(|stanza| stanza.name.group == name) {
+    let (name, all) = (spelled(group), repository.stanzas()?);
+    if !all.iter().any(|stanza| stanza.name.group == name) {
         return Ok(());
     }
+    let groups = groups_since(&all, 0).unwrap_or_else(|| "none with a complete backup".into());
     let why = format!(
-        "the repository has backups of an earlier group {group}. To get its data back, use \
-         --restore {group} and a new name in --group; to begin anew, choose another name"
+        "the repository has backups of an earlier group {group}. To get data back, give --restore \
+         the name that the group had last, and --group a new one; to begin anew, choose another \
+         name. The repository's groups are: {groups}"
     );
     Err(LocalGroupError::new("checking the group's name", why))
 }
@@ -104,7 +109,16 @@ impl Member {
             gid: row.number(1).unwrap_or_default(),
             timeline: row.text(2).into(),
             data,
+            gcs: row.text(4).into(),
         }))
+    }
+
+    /// The file of the group's secret, if it lies in the data directory under a name of the user's.
+    fn own_secret(&self) -> Option<PathBuf> {
+        let secret = gcs::parse(&self.gcs).ok()??.secret;
+        let file = self.data.join(secret).canonicalize().ok()?;
+        let inside = file.strip_prefix(self.data.canonicalize().ok()?).ok()?;
+        (inside.as_os_str() != DEFAULT_SECRET).then(|| inside.into())
     }
 
     /// The stanza to which it archives.
@@ -201,6 +215,17 @@ impl Scheduler {
         let name = member.stanza()?;
         self.last = self.last.filter(|_| name.is_some());
         let mut all = self.repository.stanzas()?;
+        if all.is_empty()
+            && let Some(current) = Current::read(&member.data)?
+        {
+            let why = format!(
+                "it is empty, though this member has archived to stanza {}. Is it mounted? If it \
+                 is meant to be new, remove {} from the data directory",
+                current.name,
+                Current::FILE
+            );
+            return Err(LocalGroupError::new("reading the repository", why));
+        }
         all.retain(|stanza| stanza.name.group == member.group);
         let is_own = |stanza: &Stanza| {
             Some(&stanza.name) == name.as_ref()
@@ -271,6 +296,8 @@ impl Scheduler {
             RESTART,
         ];
         command.args(left_out.map(|file| format!("--exclude={file}")));
+        let secret = member.own_secret();
+        command.args(secret.map(|file| format!("--exclude={}", file.display())));
         output("backup", &mut command)?;
         say(&format!("took a {kind} backup in stanza {}", own.name));
         Ok(())

@@ -4,9 +4,11 @@
 //! it stays in that group and on that timeline, and archives all its WAL. Otherwise it begins
 //! another one.
 
+use super::moment::Moment;
 use crate::new_member::during;
 use local_group::Result;
 use pgr_core::datadir::group_file;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fmt, fs, io};
 
@@ -60,6 +62,21 @@ pub struct Stanza {
     pub backups: Vec<Backup>,
     /// Why it can't be read.
     pub trouble: Option<String>,
+}
+
+/// Names each group whose last backup has ended after `since`, with that time, from the newest.
+pub fn groups_since(all: &[Stanza], since: i64) -> Option<String> {
+    let mut ends = BTreeMap::new();
+    for stanza in all {
+        for backup in stanza.backups.iter().filter(|backup| backup.stop > since) {
+            let end = ends.entry(&stanza.name.group).or_insert(backup.stop);
+            *end = backup.stop.max(*end);
+        }
+    }
+    let mut groups = Vec::from_iter(ends);
+    groups.sort_by_key(|(_, end)| -end);
+    let text = |(group, end)| format!("{group} (last backup {})", Moment::of_seconds(end));
+    (!groups.is_empty()).then(|| Vec::from_iter(groups.into_iter().map(text)).join(", "))
 }
 
 #[derive(Default)]
