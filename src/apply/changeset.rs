@@ -11,8 +11,8 @@ use super::rows::NewRow;
 use super::tables::BATCH_ROWS;
 use super::{databases, exports, failover, row_check, sequences};
 use crate::capture::message::{
-    CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, FROZEN, INDEX_OIDS, MAINTENANCE, NOTIFIER, ROLES,
-    TAKEOVER,
+    CHECKS, CONFIGURATION, DATABASES, EXPORTS, FAILOVER_SLOTS, FROZEN, INDEX_OIDS, MAINTENANCE,
+    NOTIFIER, ROLES, TAKEOVER,
 };
 use crate::member::template_copier;
 use crate::pg::guard::{Result, internal};
@@ -58,7 +58,7 @@ pub fn apply(
 pub(super) fn concerns_server(changeset: &Changeset<'_>) -> Result<bool> {
     let opened = open(changeset)?;
     Ok(
-        matches!(opened.entries().next(), Some(Ok(Entry::Message { prefix, .. })) if [DATABASES, FAILOVER_SLOTS, GROUP_XIDS, ROLES].contains(&prefix)),
+        matches!(opened.entries().next(), Some(Ok(Entry::Message { prefix, .. })) if [CONFIGURATION, DATABASES, FAILOVER_SLOTS, GROUP_XIDS, ROLES].contains(&prefix)),
     )
 }
 
@@ -238,6 +238,9 @@ impl<'c> EntryApplier<'c> {
                 let (header, _) = position.ok_or_else(|| internal("a message has no GID"))?;
                 beside_rows(memory, 0, relation, || databases::handle(content, header))
             }
+            Entry::Message { prefix, content } if prefix == CONFIGURATION => {
+                crate::process::configuration::apply(content)
+            }
             Entry::Message { prefix, content } if prefix == FAILOVER_SLOTS => {
                 let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
                 beside_rows(memory, 0, relation, || {
@@ -322,6 +325,7 @@ fn may_change_database(entry: &Entry<'_>) -> bool {
     match entry {
         Entry::Message { prefix, .. } => ![
             CHECKS,
+            CONFIGURATION,
             DATABASES,
             EXPORTS,
             FAILOVER_SLOTS,

@@ -19,6 +19,9 @@ pub const ROLES: &CStr = c"postgres_r roles";
 
 /// Prefix of messages about databases (`member/databases.rs`). No session can send one.
 pub const DATABASES: &CStr = c"postgres_r databases";
+/// Prefix of changes of the group's configuration (`utility/configuration.rs`). No session can send
+/// one.
+pub const CONFIGURATION: &CStr = c"postgres_r configuration";
 /// Prefix of requests about failover slots (`member/failover.rs`). No session can send one.
 pub const FAILOVER_SLOTS: &CStr = c"postgres_r failover slots";
 
@@ -43,6 +46,7 @@ pub fn is_reserved(prefix: &CStr) -> bool {
         ROLES,
         TAKEOVER,
         DATABASES,
+        CONFIGURATION,
         FAILOVER_SLOTS,
         MAINTENANCE,
         EXPORTS,

@@ -67,6 +67,11 @@ struct Begun {
 
 /// Begins a copy. Its snapshot lasts as long as the transaction of this connection.
 fn begin(remote: &Remote, group: &str, database: u32) -> Result<Begun> {
+    if crate::process::configuration::exists()? {
+        let message = "this server still has the configuration of a replication group";
+        return Err(PgError::new("55000", message)
+            .hint("Remove the folder \"pg_group.config\", and reload the configuration."));
+    }
     // The provider may give up its other databases, so all that can fail comes first.
     describe(remote, group, database)?;
     roles::check(remote)?;

@@ -39,6 +39,8 @@ pub fn adopt_copy() -> Result<()> {
             let news =
                 "the data was replaced by a copy of another member; unlogged tables are empty";
             elog::log(sys::LOG, news);
+            // The copy has the group's configuration.
+            crate::pg::configuration::reload_server();
             for slot in lost_slots {
                 elog::log(
                     sys::WARNING,

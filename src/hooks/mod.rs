@@ -7,6 +7,7 @@ mod ahead;
 mod bgworker;
 mod capture;
 mod commit;
+mod configuration;
 mod consistency;
 mod ddl;
 mod errors;

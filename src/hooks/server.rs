@@ -5,7 +5,7 @@ use crate::member::template_copier;
 use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{group_locks, guc, shmem, sys, xact_log};
-use crate::process::{databases, membership, singleton};
+use crate::process::{configuration, databases, membership, singleton};
 use crate::worker::locks::session;
 use crate::worker::login;
 use pgr_core::shmem::part::Part;
@@ -68,7 +68,11 @@ extern "C" fn PgrCoordinatorMain(_argument: sys::Datum) {
 #[unsafe(no_mangle)]
 extern "C" fn pgr_before_login() {
     if shmem::try_shared().is_some() {
-        boundary(|| super::transactions::watch_exit().and_then(|()| login::before_login()));
+        boundary(|| {
+            super::transactions::watch_exit()?;
+            login::before_login()?;
+            configuration::before_authentication()
+        });
     }
 }
 
@@ -89,6 +93,7 @@ extern "C" fn pgr_backend_gate() {
         }
         membership::refresh();
         bgworker::gate()?;
+        configuration::check_authenticated()?;
         // A pool may end a connection that it has never used.
         if membership::is_member() && group_locks::is_session() {
             session::introduce(Part::Session);

@@ -23,6 +23,12 @@ pub fn warn(message: &CStr, detail: &CStr, hint: &CStr) -> guard::Result<()> {
     })
 }
 
+/// Gives the client a NOTICE with a HINT.
+pub fn notice(message: &CStr, hint: &CStr) -> guard::Result<()> {
+    // SAFETY: C strings that outlive the call.
+    guard::call0(|e| unsafe { sys::pgr_shim_notice(message.as_ptr(), hint.as_ptr(), e) })
+}
+
 /// Sends `tracing` events of this process to PostgreSQL's log. Only for processes with one thread.
 pub fn install_tracing() {
     // After a restart of the coordinator's main loop, the subscriber is set already, and stays.

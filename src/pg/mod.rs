@@ -6,6 +6,7 @@ pub mod background;
 pub mod catalog;
 pub mod catalog_values;
 pub mod commit_gid;
+pub mod configuration;
 pub mod copy;
 pub mod crash_mark;
 pub mod databases;

@@ -50,6 +50,9 @@ pub enum Command {
         #[arg(long, conflicts_with_all = ["force", "grace"])]
         undo: bool,
     },
+    /// Show or change the parameters and the rules of access of all members
+    #[command(subcommand)]
+    Config(crate::config::Action),
     /// Drain and restart all members in turn; they must run under `pgr run`
     Restart(Restart),
     /// Create a group: member I listens on 127.0.0.1, port PORT+I-1, superuser postgres

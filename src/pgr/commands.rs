@@ -40,6 +40,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
             let [grace, timeout] = [grace, timeout].map(Duration::from_secs);
             drain::drain(&target(server)?, grace, timeout, force)?;
         }
+        Command::Config(action) => crate::config::run(action)?,
         Command::Restart(flags) => restart::restart(&flags)?,
         Command::Up {
             members,

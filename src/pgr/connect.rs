@@ -73,3 +73,8 @@ pub fn alter_at(member: &mut Connection, action: &str) -> Result<()> {
 pub fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
+
+/// A text in single quotes.
+pub fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

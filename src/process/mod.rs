@@ -3,6 +3,7 @@
 pub mod announce;
 pub mod channel;
 pub mod commit_order;
+pub mod configuration;
 pub mod databases;
 pub mod disks;
 pub mod failover;

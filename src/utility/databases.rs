@@ -19,6 +19,7 @@ use crate::pg::{backend, elog, names, shmem, sys, transaction, two_phase};
 use crate::process::view::others;
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases};
+use crate::worker::detached::Sent;
 use crate::worker::inquiry::{self, Silence};
 use crate::worker::{barrier, fresh, outcome};
 use pgr_core::changeset::{Key, LockMode};
@@ -351,11 +352,17 @@ fn keys(change: &Change, since: Gid) -> Vec<Key> {
 /// Asks the other members, sends the change, and waits until those that are online show it.
 pub(super) fn make(change: &Change, since: Gid) -> Result<()> {
     await_consent(change)?;
-    let unknown = || outcome::unknown_statement("the statement", "pg_database");
+    send_and_await("pg_database", || {
+        messages::send(change, 0, &keys(change, since))
+    })
+}
+
+/// Sends a change of the whole server, and waits until the members that are online show it. If its
+/// outcome is unknown, the user is told to look at `view`.
+pub(super) fn send_and_await(view: &str, send: impl FnOnce() -> Result<Sent>) -> Result<()> {
+    let unknown = || outcome::unknown_statement("the statement", view);
     let (begun, _held) = (Instant::now(), backend::HeldInterrupts::new());
-    let gid = messages::send(change, 0, &keys(change, since))?
-        .verdict()?
-        .ok_or_else(unknown)?;
+    let gid = send()?.verdict()?.ok_or_else(unknown)?;
     if !barrier::await_visible_unless(
         gid,
         sys::WAIT_EVENT_REPLICATION_APPLY,

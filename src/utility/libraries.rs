@@ -35,7 +35,8 @@ pub fn check() -> Result<()> {
     Ok(())
 }
 
-fn ask(name: &CStr) -> Result<()> {
+/// Fails if another member that is online lacks this library.
+pub(super) fn ask(name: &CStr) -> Result<()> {
     if others().is_empty() {
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! PostgreSQL's utility statements in a replicated database. See `README.md`.
 
 pub mod classify;
+pub mod configuration;
 pub mod databases;
 pub mod defaults;
 pub mod everywhere;

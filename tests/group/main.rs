@@ -11,6 +11,7 @@ mod catalogs;
 mod checks;
 mod collations;
 mod compression;
+mod configuration;
 mod conflicts;
 mod consistency;
 mod contained;

@@ -60,7 +60,7 @@ fn blocks(page: &str) -> Vec<(String, String)> {
 }
 
 /// The blocks of a section, which is named as `page: heading`.
-fn recipes(section: &str) -> Vec<String> {
+pub fn recipes(section: &str) -> Vec<String> {
     let (page, heading) = section.split_once(": ").expect(section);
     let own = blocks(page).into_iter().filter(|block| block.0 == heading);
     own.map(|block| block.1).collect()
@@ -150,7 +150,12 @@ fn add(group: &mut TestGroup, section: &str) -> Server {
 
 #[test]
 fn every_section_with_a_recipe_has_a_test() {
-    let tests = [include_str!("manual.rs"), include_str!("resync.rs")].concat();
+    let tests = [
+        include_str!("configuration.rs"),
+        include_str!("manual.rs"),
+        include_str!("resync.rs"),
+    ]
+    .concat();
     for file in fs::read_dir(docs()).expect("the manual") {
         let name = file.expect("a file").file_name().display().to_string();
         let Some(page) = name

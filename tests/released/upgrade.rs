@@ -154,6 +154,11 @@ fn is_upgraded_under_load(release: &Release) {
             group.servers[number - 1].bin.clone_from(&new);
             group.start(number);
             go_on(&group);
+            if number == 1 {
+                let sql = "ALTER SYSTEM SET work_mem = '5MB' FOR GROUP";
+                let why = support::assert_refused(&mut group.client(1), sql);
+                assert!(why.contains("runs a release that can't"), "{why}");
+            }
             if let Some(counters) = counters.as_ref().filter(|_| number == stamps::NEW) {
                 stamps::riders_meet_both_releases(&group, counters);
             }
@@ -196,6 +201,9 @@ fn is_upgraded_under_load(release: &Release) {
         assert_eq!(locks().expect("the setting"), "local");
     }
     group.execute(1, "ALTER SYSTEM UPDATE REPLICATION");
+    group.execute(1, "ALTER SYSTEM SET work_mem = '5MB' FOR GROUP");
+    let applied = "SELECT count(*) FROM pg_replication_settings WHERE status = 'applied'";
+    group.await_value(&group.servers[2], applied, 1);
     group.execute(2, "CREATE DATABASE updated");
     group.servers[2]
         .connect("updated")

@@ -14,7 +14,7 @@ use crate::pg::scan::TableScan;
 use crate::pg::xact_log::LOG;
 use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction, tuple, xact_log};
 use crate::process::wait::Wait;
-use crate::process::{channel, databases};
+use crate::process::{channel, configuration, databases};
 use pgr_core::codec::Codec;
 use pgr_core::coordinator::row_check::Content;
 use pgr_core::ids::Gid;
@@ -98,6 +98,7 @@ fn begin_in_order(prepare: fn() -> Result<()>) -> Result<(Gid, Begun)> {
         let message = "a copy can't begin in a transaction with one snapshot";
         return Err(PgError::new("25001", message).hint("Use READ COMMITTED."));
     }
+    check_no_configuration()?;
     prepare()?;
     let gid = await_order()?;
     let begun = begin();
@@ -133,7 +134,19 @@ fn await_order() -> Result<Gid> {
         .0)
 }
 
+/// Only a base backup brings the group's settings and rules of access to a new member.
+fn check_no_configuration() -> Result<()> {
+    if !configuration::exists()? {
+        return Ok(());
+    }
+    let message = "cannot copy one database of a replication group that has a configuration";
+    Err(PgError::new("0A000", message)
+        .detail("ALTER SYSTEM ... FOR GROUP has given it settings or rules of access.")
+        .hint("Add the member with pgr join, or from a base backup."))
+}
+
 fn begin() -> Result<Begun> {
+    check_no_configuration()?;
     if databases::are_several() {
         let message = "cannot copy one database of a replication group that has several";
         return Err(PgError::new("0A000", message)

@@ -41,20 +41,30 @@ pub fn reset_gcs(data_dir: &Path) -> io::Result<()> {
 /// The setting as a line of a configuration file.
 #[must_use]
 pub fn gcs_line(value: &str) -> String {
-    let quoted = value
-        .replace('\\', "\\\\")
-        .replace('\'', "''")
-        .replace('\n', "\\n");
-    format!("{SETTING} = '{quoted}'\n")
+    String::from_utf8_lossy(&line(SETTING.as_bytes(), value.as_bytes())).into_owned()
 }
 
-fn without(setting: &str, content: &[u8]) -> Vec<u8> {
+/// Any setting as such a line.
+pub(super) fn line(name: &[u8], value: &[u8]) -> Vec<u8> {
+    let mut line = [name, b" = '"].concat();
+    for &byte in value {
+        match byte {
+            b'\\' | b'\'' => line.extend([byte, byte]),
+            b'\n' => line.extend(b"\\n"),
+            _ => line.push(byte),
+        }
+    }
+    line.extend(b"'\n");
+    line
+}
+
+pub(super) fn without(setting: impl AsRef<[u8]>, content: &[u8]) -> Vec<u8> {
     let sets_it = |line: &[u8]| {
         let name = line
             .trim_ascii_start()
             .split(|b| b" \t='".contains(b))
             .next();
-        name.is_some_and(|name| name.eq_ignore_ascii_case(setting.as_bytes()))
+        name.is_some_and(|name| name.eq_ignore_ascii_case(setting.as_ref()))
     };
     let lines = content.split_inclusive(|b| *b == b'\n');
     let mut rest: Vec<u8> = lines

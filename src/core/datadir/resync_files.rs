@@ -51,9 +51,9 @@ const VERSION: &str = "PG_VERSION";
 const GLOBAL: &str = "global";
 const CONTROL_FILE: &str = "pg_control";
 
-/// What is replaced. The rest of a data directory is configuration, or belongs to the server as it
-/// runs.
-const DATA: [&str; 25] = [
+/// What is replaced. The rest of a data directory is the member's own configuration, or belongs to
+/// the server as it runs.
+const DATA: [&str; 26] = [
     VERSION,
     GLOBAL,
     "backup_label",
@@ -61,6 +61,7 @@ const DATA: [&str; 25] = [
     "pg_commit_ts",
     "pg_dynshmem",
     "pg_group.collations",
+    super::configuration::FOLDER,
     "pg_group.database",
     "pg_group.no_data",
     "pg_group.state",

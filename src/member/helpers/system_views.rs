@@ -29,7 +29,30 @@ struct View {
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 11] = [
+const VIEWS: [View; 12] = [
+    // Its functions need the rights that `pg_file_settings` and the files themselves need.
+    View {
+        name: c"pg_replication_settings",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_replication_settings AS
+            WITH line AS (SELECT * FROM pg_catalog.pg_show_all_file_settings())
+            SELECT l.name, l.setting, CASE
+                WHEN s.source = 'command line' OR EXISTS
+                    (SELECT FROM line later WHERE later.seqno > l.seqno AND lower(later.name) = l.name)
+                    THEN 'overridden'
+                WHEN l.applied THEN 'applied'
+                WHEN s.context = 'postmaster' AND l.error IS NOT NULL THEN 'pending restart'
+                ELSE 'not applied' END AS status
+            FROM line l LEFT JOIN pg_catalog.pg_settings s ON lower(s.name) = l.name
+            WHERE l.sourcefile LIKE '%/pg_group.config/postgresql.conf'
+            UNION ALL
+            SELECT r.name, content, CASE WHEN r.is_wrong THEN 'not applied' ELSE 'applied' END
+            FROM (VALUES
+                ('pg_hba', EXISTS (SELECT FROM pg_catalog.pg_hba_file_rules() WHERE type IS NULL)),
+                ('pg_ident', EXISTS (SELECT FROM pg_catalog.pg_ident_file_mappings() WHERE map_name IS NULL))
+            ) r (name, is_wrong), pg_catalog.pg_read_file('pg_group.config/' || r.name || '.conf', true) content
+            WHERE content <> ''",
+        since: Release::V0_5,
+    },
     View {
         name: c"pg_stat_replication_round_trips",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_round_trips AS

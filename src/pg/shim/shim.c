@@ -89,6 +89,12 @@ pgr_shim_warn(const char *message, const char *detail, const char *hint, ErrorDa
 }
 
 int
+pgr_shim_notice(const char *message, const char *hint, ErrorData **edata)
+{
+	PGR_GUARD(edata, ereport(NOTICE, errmsg_internal("%s", message), errhint("%s", hint)));
+}
+
+int
 pgr_shim_check_interrupts(ErrorData **edata)
 {
 	PGR_GUARD(edata, CHECK_FOR_INTERRUPTS());

@@ -271,6 +271,7 @@ extern void pgr_shim_rethrow(ErrorData *edata) __attribute__((noreturn));
 extern int	pgr_shim_log(int level, const char *message, ErrorData **edata);
 extern int	pgr_shim_warn(const char *message, const char *detail, const char *hint,
 						  ErrorData **edata);
+extern int	pgr_shim_notice(const char *message, const char *hint, ErrorData **edata);
 extern int	pgr_shim_check_interrupts(ErrorData **edata);
 extern int	pgr_shim_call(void (*function) (void *), void *argument, ErrorData **edata);
 extern int	pgr_shim_stop_point(const char *name, ErrorData **edata);
@@ -1026,6 +1027,24 @@ extern int	pgr_shim_switch_xid(uint64 *out, ErrorData **edata);
 extern int	pgr_shim_end_xids(ErrorData **edata);
 extern bool pgr_shim_had_ended(TransactionId xid, Snapshot snapshot);
 extern int	pgr_shim_did_commit(TransactionId xid, bool *out, ErrorData **edata);
+
+/* shim_configuration.c */
+extern bool pgr_shim_describe_setting(const char *name, const char **present,
+									  const char **category);
+extern int	pgr_shim_nth_library(const char *value, int nth, const char **out, ErrorData **edata);
+extern bool pgr_shim_is_rules_file(const char *filename, bool is_hba);
+extern void pgr_shim_drop_host_rules(List **lines);
+extern int	pgr_shim_add_rules(const char *name, const char *text, size_t length, List **lines,
+							   int elevel, ErrorData **edata);
+extern int	pgr_shim_add_wrong_rule(const char *name, const char *message, List **lines,
+									int elevel, ErrorData **edata);
+extern int	pgr_shim_check_rules(const char *name, bool is_hba, const char *text, size_t length,
+								 int *out, ErrorData **edata);
+extern int	pgr_shim_load_rules(bool is_hba, bool *out, ErrorData **edata);
+extern bool pgr_shim_client_uses_tcp(void);
+extern int	pgr_shim_log_configuration(const char *data, size_t length, ErrorData **edata);
+extern void pgr_shim_reload_server(void);
+extern void pgr_shim_reload_session(void);
 
 /* shim_statistics.c */
 extern int	pgr_shim_written_statistics(Relation rel, List **out, ErrorData **edata);

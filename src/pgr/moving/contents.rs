@@ -1,6 +1,7 @@
 //! Compares the two ends, and carries over what logical replication does not.
 
-use super::end::{End, literal};
+use super::end::End;
+use crate::connect::literal;
 use local_group::{LocalGroupError, Result};
 
 /// The tables that a publication of all tables has.

@@ -29,10 +29,6 @@ pub struct End {
     pub is_group: bool,
 }
 
-pub fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
 impl End {
     pub fn connect(flag: &'static str, connection: &str) -> Result<End> {
         let session = connect(connection).map_err(during(&format!("at {flag}")))?;

@@ -1,8 +1,9 @@
 //! The steps of a move. Each can be repeated after an interruption.
 
-use super::end::{End, THIS_DATABASE, literal};
+use super::end::{End, THIS_DATABASE};
 use super::{checks, contents};
 use crate::arguments::MoveStep;
+use crate::connect::literal;
 use crate::connect::parse;
 use crate::wait::{POLL_INTERVAL, pause_after};
 use local_group::Result;

@@ -3,6 +3,7 @@
 use super::during;
 use super::source::Source;
 use local_group::{LocalGroupError, Result};
+use pgr_core::datadir::configuration::FOLDER;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
@@ -70,7 +71,7 @@ fn content(source: &mut Source, setting: &str) -> Result<String> {
         _ => {
             // This has the lines of included files, too.
             let sql = format!(
-                "SELECT name, setting FROM pg_file_settings WHERE name IS NOT NULL AND sourcefile NOT LIKE '%/{AUTO}' ORDER BY seqno"
+                "SELECT name, setting FROM pg_file_settings WHERE name IS NOT NULL AND sourcefile NOT LIKE '%/{AUTO}' AND sourcefile NOT LIKE '%/{FOLDER}/%' ORDER BY seqno"
             );
             let rows = source.query(&sql)?;
             return Ok(rows
@@ -80,7 +81,7 @@ fn content(source: &mut Source, setting: &str) -> Result<String> {
         }
     };
     let included = source.value(&format!(
-        "SELECT file_name FROM {rules} WHERE file_name <> current_setting('{setting}')"
+        "SELECT file_name FROM {rules} WHERE file_name <> current_setting('{setting}') AND file_name NOT LIKE '%/{FOLDER}/%'"
     ))?;
     if !included.is_empty() {
         let why = format!(

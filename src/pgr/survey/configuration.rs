@@ -1,6 +1,7 @@
 //! A server's settings and rules of access, and which of them members must have in common.
 
 use local_group::libpq::{Connection, Result, Row};
+use pgr_core::datadir::configuration::is_own;
 use std::collections::BTreeMap;
 
 /// `reset_val` is free of what this session has SET. What the client has sent hides the server's
@@ -25,42 +26,16 @@ const RULES: &str = "SELECT concat_ws(' ', type, database, user_name, address, n
 const MAPS: &str = "SELECT concat_ws(' ', map_name, sys_name, pg_username), map_name IS NULL, file_name, line_number
     FROM pg_ident_file_mappings()";
 
-/// Beginnings of the names and categories of settings that describe one machine or its role.
-/// `pgr` sets `replication_consistency` for its own session, so it can't see the server's.
-const OWN: &[&str] = &[
-    "File Locations",
-    "Replication / Standby Servers",
-    "Write-Ahead Log / Archive Recovery",
-    "Write-Ahead Log / Recovery Target",
+/// Settings that clients or `pgr` set for their sessions, so that the server's value is hidden.
+const OF_SESSION: &[&str] = &[
     "application_name",
-    "bonjour_name",
     "client_encoding",
-    "cluster_name",
     "default_transaction_read_only",
-    "krb_server_keyfile",
-    "listen_addresses",
-    "log_directory",
-    "port",
     "replication_consistency",
-    "replication_drain",
-    "replication_gcs",
-    "replication_leader_priority",
-    "replication_local_databases",
-    "replication_member_role",
-    "replication_provider",
-    "replication_ssl_",
-    "ssl_ca_file",
-    "ssl_cert_file",
-    "ssl_crl_",
-    "ssl_dh_params_file",
-    "ssl_key_file",
-    "ssl_passphrase_",
-    "synchronized_standby_slots",
-    "synchronous_standby_names",
-    "unix_socket_",
 ];
 
-/// Likewise for settings that follow from the size of a machine, or from a job that only it has.
+/// Beginnings of the names and categories of settings that follow from the size of a machine, or
+/// from a job that only it has.
 const TUNING: &[&str] = &[
     "Query Tuning",
     "Reporting and Logging",
@@ -127,7 +102,7 @@ impl Setting {
                 (Some(amount), unit) if amount > 0.0 => format!("{}{unit}", row.text(1)),
                 _ => row.text(1).into(),
             },
-            kind: if is_in(OWN) {
+            kind: if is_own(name, category) || OF_SESSION.contains(&name) {
                 Kind::Own
             } else if is_in(TUNING) && name != NO_TUNING {
                 Kind::Tuning

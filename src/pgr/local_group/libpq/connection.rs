@@ -36,6 +36,11 @@ unsafe impl Send for Connection {}
 
 extern "C" fn ignore_notice(_: *mut c_void, _: *const c_char) {}
 
+extern "C" fn print_notice(_: *mut c_void, message: *const c_char) {
+    // SAFETY: libpq passes a C string.
+    eprint!("{}", unsafe { text(message) }.unwrap_or_default());
+}
+
 impl Connection {
     /// Connects without waiting for a member that lags, if the user may.
     pub fn open_at_once(conninfo: &Conninfo) -> Result<Connection> {
@@ -78,6 +83,14 @@ impl Connection {
         }
         connection.execute(SECURE)?;
         Ok(connection)
+    }
+
+    /// Prints the server's notices and warnings from now on.
+    pub fn print_notices(&mut self) {
+        // SAFETY: the connection exists.
+        unsafe {
+            (self.libpq.PQsetNoticeProcessor)(self.raw.as_ptr(), print_notice, ptr::null_mut())
+        };
     }
 
     /// Asks as `pg_isready` does.

@@ -1,0 +1,187 @@
+//! `pgr config`: ALTER SYSTEM ... FOR GROUP, and the view `pg_replication_settings`.
+
+use crate::arguments::OneServer;
+use crate::connect::{NO_GROUP, identifier, literal};
+use crate::environment::{self, wrong};
+use crate::members::Entry;
+use crate::new_member::during;
+use crate::status::print_table;
+use crate::target::Target;
+use local_group::Result;
+use local_group::libpq::{Connection, Row};
+use pgr_core::datadir::configuration::File;
+use std::path::{Path, PathBuf};
+
+/// ALTER SYSTEM takes each element of these as a value of its own. No catalog tells them, so
+/// `pg_dump` has such a list, too.
+const QUOTED_LISTS: [&str; 6] = [
+    "local_preload_libraries",
+    "oauth_validator_libraries",
+    "search_path",
+    "session_preload_libraries",
+    "shared_preload_libraries",
+    "temp_tablespaces",
+];
+
+#[derive(clap::Subcommand)]
+pub enum Action {
+    /// List the group's parameters and rules, with their status on one member
+    Show(OneServer),
+    /// Print the group's value of a parameter, of pg_hba or of pg_ident; exit 1 if it has none
+    Get {
+        name: String,
+        #[command(flatten)]
+        server: OneServer,
+    },
+    /// Set a parameter on all members
+    Set {
+        name: String,
+        /// As in postgresql.conf, without the quotes around it
+        #[arg(allow_hyphen_values = true)]
+        value: String,
+        #[command(flatten)]
+        server: OneServer,
+    },
+    /// Remove the group's value of a parameter, of pg_hba or of pg_ident
+    Reset {
+        name: String,
+        #[command(flatten)]
+        server: OneServer,
+    },
+    /// Replace the group's rules of pg_hba.conf
+    Hba(Rules),
+    /// Replace the group's maps of pg_ident.conf
+    Ident(Rules),
+}
+
+#[derive(clap::Args)]
+pub struct Rules {
+    /// File with all lines, or - for standard input
+    file: PathBuf,
+    #[command(flatten)]
+    server: OneServer,
+}
+
+pub fn run(action: Action) -> Result<()> {
+    match action {
+        Action::Show(server) => show(&settings(open(server)?)?),
+        Action::Get { name, server } => {
+            let all = settings(open(server)?)?;
+            let row = find(&all, &name).ok_or_else(|| wrong(&name, "the group has no value"))?;
+            println!("{}", row.text(1).trim_end_matches('\n'));
+        }
+        Action::Set {
+            name,
+            value,
+            server,
+        } => set(server, &name, &value)?,
+        Action::Reset { name, server } => {
+            alter(server, &format!("RESET {}", parameter(&name)))?;
+        }
+        Action::Hba(rules) => set(rules.server, "pg_hba", &read(&rules.file)?)?,
+        Action::Ident(rules) => set(rules.server, "pg_ident", &read(&rules.file)?)?,
+    }
+    Ok(())
+}
+
+fn open(server: OneServer) -> Result<Connection> {
+    let target = Target::with_password(server.dir, server.connection.as_deref())?;
+    Ok(Entry::open(&target)?.session)
+}
+
+fn read(file: &Path) -> Result<String> {
+    match file.to_str() {
+        Some("-") => {
+            std::io::read_to_string(std::io::stdin()).map_err(during("reading standard input"))
+        }
+        _ => environment::read(file),
+    }
+}
+
+fn parameter(name: &str) -> String {
+    identifier(&name.to_ascii_lowercase())
+}
+
+fn alter(server: OneServer, action: &str) -> Result<Connection> {
+    let mut session = open(server)?;
+    session.print_notices();
+    (session.execute(&format!("ALTER SYSTEM {action} FOR GROUP")))
+        .map_err(during("changing the group's configuration"))?;
+    Ok(session)
+}
+
+fn set(server: OneServer, name: &str, value: &str) -> Result<()> {
+    let lower = name.to_ascii_lowercase();
+    let values = match QUOTED_LISTS.contains(&&*lower) {
+        true => elements(value, !lower.ends_with("_libraries")),
+        false => vec![value.to_owned()],
+    };
+    let values = Vec::from_iter(values.iter().map(|value| literal(value))).join(", ");
+    let session = alter(server, &format!("SET {} = {values}", parameter(name)))?;
+    // The change is made. A role that may set a parameter need not be allowed to read the view.
+    let all = settings(session).unwrap_or_default();
+    match find(&all, name).map(|row| row.text(2)) {
+        Some("pending restart") => println!("{name} needs a restart: run `pgr restart --pending`"),
+        Some("overridden") => println!("this member has its own value of {name}, which wins"),
+        Some("not applied") => println!("this member has not applied {name}: see `pgr status`"),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Splits a list as the server does in a configuration file. It `folds` names outside of double
+/// quotes to lower case.
+fn elements(list: &str, folds: bool) -> Vec<String> {
+    let mut is_quoted = false;
+    let ends_element = |c: char| {
+        is_quoted ^= c == '"';
+        c == ',' && !is_quoted
+    };
+    let element =
+        |written: &str| match (written.strip_prefix('"')).and_then(|w| w.strip_suffix('"')) {
+            Some(inner) => inner.replace("\"\"", "\""),
+            None if folds => written.to_ascii_lowercase(),
+            None => written.to_owned(),
+        };
+    list.split(ends_element)
+        .map(str::trim)
+        .map(element)
+        .collect()
+}
+
+/// Name, value and status of all that the group has.
+fn settings(mut session: Connection) -> Result<Vec<Row>> {
+    let step = "reading pg_replication_settings";
+    let sql = "SELECT to_regclass('pg_replication_settings') IS NULL AND database <> current_database(), database
+        FROM pg_stat_get_replication_group()";
+    let group = session.query_opt(sql).map_err(during(step))?;
+    let group = group.ok_or(NO_GROUP).map_err(during(step))?;
+    // An upgrade creates the view only in the group's first database.
+    if group.is_true(0) {
+        let there = session.same_server().with("dbname", group.text(1));
+        session = Connection::open(&there).map_err(during(step))?;
+    }
+    let sql = "SELECT name, setting, status FROM pg_replication_settings ORDER BY name";
+    session.query(sql).map_err(during(step))
+}
+
+fn find<'a>(all: &'a [Row], name: &str) -> Option<&'a Row> {
+    (all.iter()).find(|row| row.text(0).eq_ignore_ascii_case(name))
+}
+
+fn show(all: &[Row]) {
+    let is_text = |row: &&Row| File::of_rules(row.text(0).as_bytes()).is_some();
+    let (rules, parameters): (Vec<_>, Vec<_>) = all.iter().partition(is_text);
+    if parameters.is_empty() {
+        println!("the group has no parameters");
+    } else {
+        let mut table = vec![["name", "status", "setting"].map(String::from).to_vec()];
+        let cells = |row: &&Row| [0, 2, 1].map(|i| row.text(i).to_owned()).to_vec();
+        table.extend(parameters.iter().map(cells));
+        print_table(&table);
+    }
+    for row in rules {
+        let (name, text) = (row.text(0), row.text(1).trim_matches(['\r', '\n']));
+        println!("\n{name}.conf, {}:\n{text}", row.text(2));
+    }
+}
