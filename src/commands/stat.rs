@@ -193,8 +193,8 @@ pub unsafe fn open_transactions(call: sys::FunctionCallInfo) -> Result<sys::Datu
     Ok(null())
 }
 
-/// Returns one row for each relation with conflicts. A row without a relation stands for all
-/// others.
+/// Returns one row for each relation with conflicts in this database. A row without a relation
+/// stands for all others. A local database has none of its own, and shows those of the server.
 ///
 /// # Safety
 /// `call` must be the call data of the SQL function.
@@ -208,7 +208,8 @@ pub unsafe fn conflicts(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         .began
         .load(Relaxed)
         .cast_signed();
-    for (relation, counts) in shmem::sessions().conflicts.rows() {
+    let database = Some(backend::database()).filter(|oid| databases::is_replicated(*oid));
+    for (relation, counts) in shmem::sessions().conflicts.rows(database) {
         let mut columns = vec![(relation != 0).then(|| relation.to_string())];
         columns.extend(counts.iter().map(some));
         columns.push(some(text::timestamp(began)));

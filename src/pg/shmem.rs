@@ -3,7 +3,9 @@
 use super::guard::{self, Result};
 use super::{guc, sys};
 use pgr_core::datadir::group_file;
+use pgr_core::limits::COPIES_MAX;
 use pgr_core::locks::lock_state::SharedLockState;
+use pgr_core::shmem::conflicts;
 use pgr_core::shmem::control::{Applied, Bell, Chores, CommitOrder, Membership, Reports, Sessions};
 use pgr_core::shmem::readings::Readings;
 use pgr_core::shmem::{Shape, Shared, SlotNo};
@@ -19,6 +21,9 @@ pub struct Server {
     /// to write commit records, or by redo, before it passes the turn. The store is relaxed,
     /// because the turn orders it.
     pub logged_lsn: AtomicU64,
+    /// About how many bytes each copy has that this server gives; 0 while that is unknown. Reset by
+    /// the coordinator before it starts the copy's process, which then writes it.
+    pub copy_sizes: [AtomicU64; COPIES_MAX],
     /// PID of the backend that runs START or STOP REPLICATION; 0 for none. Claimed by
     /// compare-and-swap. Released by its owner, or by a process that finds the owner gone.
     pub command_pid: AtomicU32,
@@ -250,4 +255,9 @@ pub fn bell() -> &'static Bell {
 #[must_use]
 pub fn lock_state() -> &'static SharedLockState {
     &reports().lock_state
+}
+
+/// Counts a conflict on a relation in the database of this process; 0 if none is known.
+pub fn count_conflict(relation: u32, kind: conflicts::Kind) {
+    (sessions().conflicts).count(super::backend::database(), relation, kind);
 }

@@ -361,7 +361,7 @@ fn note_failure(verdict: ToWorker) {
 
 /// Records that the changeset has failed certification.
 fn failed(relation: u32, kind: Kind) {
-    shmem::sessions().conflicts.count(relation, kind);
+    shmem::count_conflict(relation, kind);
     reservation::used();
     fragments::judged();
 }
@@ -462,6 +462,6 @@ fn wait_turn(commit: Commit, sent: &Sent, local_effects: bool, prepares: bool) -
 fn replaced(gid: Gid, local_effects: bool, relation: u32) {
     REPLACED.set(gid);
     LOCAL_LOST.set(local_effects);
-    shmem::sessions().conflicts.count(relation, Kind::Replay);
+    shmem::count_conflict(relation, Kind::Replay);
     channel::abandon();
 }

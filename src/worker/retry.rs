@@ -137,7 +137,7 @@ pub fn begin_retry() -> bool {
         again
     });
     if again {
-        shmem::sessions().conflicts.count(relation, Kind::Retry);
+        shmem::count_conflict(relation, Kind::Retry);
         query::set_repeats(true);
         await_winner(Some((relation, winner)));
     }

@@ -79,7 +79,7 @@ pub fn serve() -> Result<()> {
         } else {
             fairness::lost(relation);
         }
-        shmem::sessions().conflicts.count(relation, Kind::Victim);
+        shmem::count_conflict(relation, Kind::Victim);
     }
     if gid == Gid::UNPLACED {
         retry::refused(relation);

@@ -1,10 +1,13 @@
-//! Counters of the transactions of this server that lost to others of the group, by kind and
-//! relation.
+//! Counters of the transactions of this server that lost to others of the group, by kind,
+//! database and relation.
 
-use super::sync::{Array, AtomicU32, AtomicU64, Ordering};
+use super::sync::{Array, AtomicU64, Ordering};
+use std::collections::BTreeMap;
 
 /// Relations with counters of their own.
 pub const RELATIONS: usize = 256;
+/// Databases with counters for the rest of their conflicts.
+const DATABASES: usize = 256;
 /// Number of kinds.
 pub const KINDS: usize = 5;
 
@@ -27,8 +30,9 @@ pub enum Kind {
 #[derive(Debug, Default)]
 #[repr(C)]
 struct Row {
-    /// OID, 0 while the row is free. Set once, by the first process that counts for the relation.
-    relation: AtomicU32,
+    /// The OIDs of the database and of the relation, or 0 while the row is free. Set once, by the
+    /// first process that counts for them.
+    key: AtomicU64,
     counts: Array<AtomicU64, KINDS>,
 }
 
@@ -40,78 +44,106 @@ pub struct Conflicts {
     /// Start of counting, in microseconds since 2000-01-01 UTC. Written by the postmaster, before
     /// any fork.
     pub began: AtomicU64,
-    /// The first row is for conflicts without a relation, and for relations that found no free row.
-    rows: Array<Row, { 1 + RELATIONS }>,
+    relations: Array<Row, RELATIONS>,
+    /// For conflicts without a relation, and for relations that have found no free row.
+    databases: Array<Row, DATABASES>,
+    /// For databases that have found no free row either.
+    rest: Row,
+}
+
+/// Finds the row of a key, or takes a free one for it.
+fn claim(rows: &[Row], database: u32, relation: u32) -> Option<&Row> {
+    let key = u64::from(database) << 32 | u64::from(relation);
+    let start = (database ^ relation).wrapping_mul(0x9E37_79B1) as usize >> 8;
+    let mut all = (0..rows.len()).map(|i| &rows[(start + i) % rows.len()]);
+    all.find(|row| {
+        let claimed = (row.key).compare_exchange(0, key, Ordering::Relaxed, Ordering::Relaxed);
+        claimed.is_ok() || claimed == Err(key)
+    })
 }
 
 impl Conflicts {
     /// Adds one to the counter of a relation, or of relation 0 if none is known.
-    pub fn count(&self, relation: u32, kind: Kind) {
-        self.row(relation).counts[kind as usize].fetch_add(1, Ordering::Relaxed);
+    pub fn count(&self, database: u32, relation: u32, kind: Kind) {
+        let row = match (database, relation) {
+            (0, _) => None,
+            (_, 0) => claim(&self.databases[..], database, 0),
+            _ => claim(&self.relations[..], database, relation)
+                .or_else(|| claim(&self.databases[..], database, 0)),
+        };
+        row.unwrap_or(&self.rest).counts[kind as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    fn row(&self, relation: u32) -> &Row {
-        let (rest, rows) = (&self.rows[0], &self.rows[1..]);
-        if relation == 0 {
-            return rest;
-        }
-        let start = relation.wrapping_mul(0x9E37_79B1) as usize >> 8;
-        (0..RELATIONS)
-            .map(|i| &rows[(start + i) % RELATIONS])
-            .find(|row| {
-                let claimed = row.relation.compare_exchange(
-                    0,
-                    relation,
-                    Ordering::Relaxed,
-                    Ordering::Relaxed,
-                );
-                claimed.is_ok() || claimed == Err(relation)
-            })
-            .unwrap_or(rest)
+    fn all(&self) -> impl Iterator<Item = &Row> {
+        (self.relations.iter().chain(&self.databases)).chain([&self.rest])
     }
 
-    /// Sum of one kind over all relations.
+    /// Sum of one kind over all databases and relations.
     pub fn total(&self, kind: Kind) -> u64 {
         let of = |row: &Row| row.counts[kind as usize].load(Ordering::Relaxed);
-        self.rows.iter().map(of).sum()
+        self.all().map(of).sum()
     }
 
-    /// Relations with conflicts and their counts by [`Kind`]; relation 0 stands for all others.
-    pub fn rows(&self) -> impl Iterator<Item = (u32, [u64; KINDS])> {
-        let rows = self.rows.iter().map(|row| {
-            let counts = std::array::from_fn(|i| row.counts[i].load(Ordering::Relaxed));
-            (row.relation.load(Ordering::Relaxed), counts)
-        });
-        rows.filter(|(_, counts)| *counts != [0; KINDS])
+    /// The relations with conflicts in one database, or in all together, and their counts by
+    /// [`Kind`]. Relation 0 stands for all others.
+    #[must_use]
+    pub fn rows(&self, database: Option<u32>) -> BTreeMap<u32, [u64; KINDS]> {
+        let mut found = BTreeMap::<u32, [u64; KINDS]>::new();
+        for row in self.all() {
+            let key = row.key.load(Ordering::Relaxed);
+            let is_meant = database.is_none_or(|database| key >> 32 == u64::from(database));
+            if is_meant && (key != 0 || std::ptr::eq(row, &self.rest)) {
+                let sums = found.entry(key as u32).or_default();
+                for (sum, count) in sums.iter_mut().zip(&row.counts) {
+                    *sum += count.load(Ordering::Relaxed);
+                }
+            }
+        }
+        found.retain(|_, counts| *counts != [0; KINDS]);
+        found
     }
 }
 
 #[cfg(all(test, not(pgr_loom)))]
 mod tests {
     use super::*;
-    use std::collections::BTreeMap;
 
     #[test]
     fn each_kind_is_counted_on_its_relation() {
         let conflicts = Conflicts::default();
-        conflicts.count(16384, Kind::Victim);
-        conflicts.count(16384, Kind::Retry);
-        conflicts.count(16384, Kind::Retry);
-        conflicts.count(0, Kind::BelowFloor);
-        conflicts.count(16390, Kind::Replay);
-        conflicts.count(16390, Kind::Certification);
-        let rows: BTreeMap<_, _> = conflicts.rows().collect();
+        conflicts.count(5, 16384, Kind::Victim);
+        conflicts.count(5, 16384, Kind::Retry);
+        conflicts.count(5, 16384, Kind::Retry);
+        conflicts.count(5, 0, Kind::BelowFloor);
+        conflicts.count(5, 16390, Kind::Replay);
+        conflicts.count(5, 16390, Kind::Certification);
         assert_eq!(
-            rows.into_iter().collect::<Vec<_>>(),
+            Vec::from_iter(conflicts.rows(Some(5))),
             [
                 (0, [0, 0, 1, 0, 0]),
                 (16384, [1, 0, 0, 0, 2]),
                 (16390, [0, 1, 0, 1, 0])
             ]
         );
-        conflicts.count(16390, Kind::Victim);
+        conflicts.count(5, 16390, Kind::Victim);
         assert_eq!(conflicts.total(Kind::Victim), 2);
         assert_eq!(conflicts.total(Kind::Retry), 2);
+    }
+
+    #[test]
+    fn databases_with_equal_oids_of_relations_are_counted_apart() {
+        let conflicts = Conflicts::default();
+        for (database, relation) in [(5, 16384), (6, 16384), (6, 16384), (6, 0), (0, 0)] {
+            conflicts.count(database, relation, Kind::Victim);
+        }
+        let victims = |database| {
+            let rows = conflicts.rows(database).into_iter();
+            Vec::from_iter(rows.map(|(relation, counts)| (relation, counts[0])))
+        };
+        assert_eq!(victims(Some(5)), [(16384, 1)]);
+        assert_eq!(victims(Some(6)), [(0, 1), (16384, 2)]);
+        assert_eq!(victims(Some(7)), []);
+        assert_eq!(victims(None), [(0, 2), (16384, 3)]);
     }
 
     #[test]
@@ -122,15 +154,18 @@ mod tests {
             for _ in 0..4 {
                 scope.spawn(|| {
                     for relation in 1..=relations {
-                        conflicts.count(relation, Kind::Victim);
+                        conflicts.count(5, relation, Kind::Victim);
                     }
                 });
             }
         });
-        let rows: BTreeMap<_, _> = conflicts.rows().collect();
+        let rows = conflicts.rows(Some(5));
         assert_eq!(rows.len(), 1 + RELATIONS);
         assert_eq!(rows[&0][0], 7 * 4);
         assert_eq!(conflicts.total(Kind::Victim), u64::from(relations) * 4);
         assert!(rows.iter().all(|(r, c)| *r == 0 || c[0] == 4), "{rows:?}");
+
+        (1..=2 * DATABASES as u32).for_each(|database| conflicts.count(database, 0, Kind::Retry));
+        assert_eq!(conflicts.total(Kind::Retry), 2 * DATABASES as u64);
     }
 }

@@ -35,9 +35,7 @@ pub fn before_multicast(
     }
     let mut claims = with(|s| std::mem::take(&mut s.transaction.claims));
     if let Some(relation) = rows::claim(&mut claims)? {
-        shmem::sessions()
-            .conflicts
-            .count(relation, Kind::Certification);
+        shmem::count_conflict(relation, Kind::Certification);
         fairness::lost(relation);
         retry::refused(relation);
         let what = described(relation);
