@@ -199,6 +199,7 @@ fn members_that_keep_their_data_vote_and_hold_nobody_back() {
     group.start_quietly(3);
     let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'replication-copy-send'";
     group.await_value(first, waits, 1);
+    await_failure(second, " of about ");
     group.local_database(2);
     group.execute(1, "SELECT injection_points_detach(p), injection_points_wakeup(p) FROM text('replication-copy-send') p");
     await_failure(second, "other databases");

@@ -32,6 +32,8 @@ pub enum Frame {
     Describe,
     /// The bytes from this offset on.
     Data(u64, Bytes),
+    /// The copy has about so many bytes. Release 0.4.0 neither sends this nor decodes it.
+    Size(u64),
     /// No more bytes come after this offset.
     End(u64),
     /// The receiver has passed on so many bytes.
@@ -50,6 +52,7 @@ impl Frame {
             Frame::End(offset) => (3, *offset, &[]),
             Frame::Ack(offset) => (4, *offset, &[]),
             Frame::Describe => (6, 0, &[]),
+            Frame::Size(bytes) => (7, *bytes, &[]),
             Frame::Close(reason) => (5, 0, reason.as_bytes()),
         };
         let mut out = vec![FIRST_BYTE, kind];
@@ -73,6 +76,7 @@ impl Frame {
             4 => Frame::Ack(number),
             5 => Frame::Close(String::from_utf8_lossy(&bytes).into_owned()),
             6 => Frame::Describe,
+            7 => Frame::Size(number),
             _ => return None,
         };
         Some((transfer, frame))
@@ -142,6 +146,7 @@ impl Sending {
 pub struct Receiving {
     received: u64,
     passed_on: u64,
+    size: Option<u64>,
     waiting: VecDeque<Bytes>,
     has_ended: bool,
     silence: u32,
@@ -160,6 +165,7 @@ impl Receiving {
                 self.received += bytes.len() as u64;
                 self.waiting.push_back(bytes);
             }
+            Frame::Size(bytes) => self.size = Some(bytes),
             Frame::End(_) => self.has_ended = true,
             Frame::Close(reason) => return Err(reason),
             _ => return Err("the other member sent an unexpected frame".into()),
@@ -189,10 +195,14 @@ impl Receiving {
         count_silence(&mut self.silence).map(|()| Frame::Ack(self.passed_on))
     }
 
-    /// Number of bytes that were passed on.
+    /// How far the copy is, for a user. Its size lacks WAL and later growth, so it may be passed.
     #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.passed_on
+    pub fn progress(&self) -> String {
+        let here = self.passed_on >> 20;
+        match self.size.map(|size| (size >> 20).max(here)) {
+            Some(all) => format!("{here} of about {all} MB of a new copy are here"),
+            None => format!("{here} MB of a new copy are here"),
+        }
     }
 
     /// Whether the last byte was passed on.
@@ -225,7 +235,7 @@ mod tests {
             assert!(!receiving.is_done());
             let mut frames = vec![sending.tick().unwrap()];
             sending.pump(&mut source, &mut frames).unwrap();
-            assert!(sending.sent - receiving.bytes() <= WINDOW_BYTES + CHUNK_BYTES as u64);
+            assert!(sending.sent - receiving.passed_on <= WINDOW_BYTES + CHUNK_BYTES as u64);
             for frame in &frames {
                 receiving.take(over_the_wire(frame)).unwrap();
             }
@@ -233,6 +243,20 @@ mod tests {
             sending.take(over_the_wire(&ack)).unwrap();
         }
         assert!(receiving.is_done() && sink == data);
+    }
+
+    #[test]
+    fn progress_has_a_total_if_the_sender_tells_it_and_never_passes_it() {
+        let mut receiving = Receiving {
+            passed_on: 3 << 20,
+            ..Receiving::default()
+        };
+        assert!(receiving.progress().starts_with("3 MB of"));
+        for (size, text) in [(40, "3 of about 40 MB"), (2, "3 of about 3 MB")] {
+            let frame = over_the_wire(&Frame::Size(size << 20));
+            receiving.take(frame).unwrap();
+            assert!(receiving.progress().starts_with(text));
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::socket::ToCoordinator;
 use crate::pg::background::Background;
+use crate::pg::databases::of_worker;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, latch, query, resync, shmem, transaction};
 use crate::process::databases;
@@ -11,6 +12,7 @@ use pgr_core::datadir::resync_files::{self, TABLESPACES};
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 
 fn failed(error: io::Error) -> PgError {
     PgError::new("58030", error.to_string())
@@ -59,6 +61,8 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
     let before = last_change()?;
     let tablespaces = named(resync_files::tablespaces(packer.data_dir).map_err(failed)?)?;
     resync::backup_start()?;
+    let size = archive::size(packer.data_dir, &tablespaces).map_err(failed)?;
+    shmem::server().copy_sizes[of_worker() as usize].store(size, Relaxed);
     packer.data(&tablespaces).map_err(failed)?;
     latch::fail_point(c"replication-copy-send")?;
     let label = resync::backup_stop()?;

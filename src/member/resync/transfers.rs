@@ -122,10 +122,7 @@ impl Transfers {
 
     /// How far the copy is that this server takes; `None` if it takes none.
     pub fn progress(&self) -> Option<String> {
-        Some(format!(
-            "{} MB of a new copy are here",
-            self.taking.as_ref()?.window.bytes() >> 20
-        ))
+        Some(self.taking.as_ref()?.window.progress())
     }
 
     /// Takes out how that copy has ended.
@@ -148,6 +145,7 @@ impl Transfers {
         let place = self.giving.iter().position(Option::is_none);
         let place =
             place.ok_or_else(|| format!("the other member gives {COPIES_MAX} copies already"))?;
+        shmem::server().copy_sizes[place].store(0, SeqCst);
         self.giving[place] = Some(Giving {
             peer,
             process: ToProcess::start(Background::Sender, place as u32)?,
@@ -247,6 +245,8 @@ impl Transfers {
     pub fn tick(&mut self) {
         for place in 0..COPIES_MAX {
             self.with_giving(place, |giving, out| {
+                let size = shmem::server().copy_sizes[place].load(SeqCst);
+                out.extend((size > 0).then_some(Frame::Size(size)));
                 giving.window.tick().map(|frame| out.push(frame))
             });
         }

@@ -46,6 +46,35 @@ fn invalid(what: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("the copy has {what}"))
 }
 
+/// Whether a file or folder with this name belongs into a copy.
+fn is_sent(name: &str) -> bool {
+    !(name.is_empty() || name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init"))
+}
+
+/// The bytes of the files that [`Packer::data`] would add now.
+pub fn size(data_dir: &Path, tablespaces: &Tablespaces) -> io::Result<u64> {
+    let tops = DATA.iter().filter(|top| has_files(top));
+    let mut paths = Vec::from_iter(tops.map(|top| data_dir.join(top)));
+    for oid in tablespaces.keys() {
+        let link = data_dir.join(format!("{TABLESPACES}/{oid}"));
+        paths.extend(version_folders(data_dir, &link)?);
+    }
+    let mut bytes = 0;
+    while let Some(path) = paths.pop() {
+        match found(fs::metadata(&path))?.filter(|_| is_sent(name(&path))) {
+            Some(folder) if folder.is_dir() => paths.extend(list(&path)?),
+            Some(file) => bytes += file.len(),
+            None => {}
+        }
+    }
+    Ok(bytes)
+}
+
+/// Whether a part of [`DATA`] is sent as it is.
+fn has_files(top: &str) -> bool {
+    !EMPTY.contains(&top) && top != TABLESPACES
+}
+
 /// Writes the stream.
 pub struct Packer<'a, W> {
     /// The data directory.
@@ -66,10 +95,10 @@ impl<W: Write> Packer<'_, W> {
     /// meanwhile.
     pub fn data(&mut self, tablespaces: &Tablespaces) -> io::Result<()> {
         for top in DATA {
-            if EMPTY.contains(&top) || top == TABLESPACES {
-                self.record(FOLDER, top)?;
-            } else {
+            if has_files(top) {
                 self.tree(top)?;
+            } else {
+                self.record(FOLDER, top)?;
             }
         }
         for (oid, tablespace) in tablespaces {
@@ -98,9 +127,7 @@ impl<W: Write> Packer<'_, W> {
         self.record(FOLDER, path)?;
         for entry in list(&self.data_dir.join(path))? {
             let name = name(&entry);
-            let is_transient =
-                name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init");
-            if !is_transient && !name.is_empty() {
+            if is_sent(name) {
                 self.tree(&format!("{path}/{name}"))?;
             }
         }

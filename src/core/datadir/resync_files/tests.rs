@@ -1,4 +1,4 @@
-use super::archive::{Packer, Tablespaces, unpack};
+use super::archive::{Packer, Tablespaces, size, unpack};
 use super::*;
 use crate::ids::{Gid, GroupId, Oid};
 use std::os::unix::fs::symlink;
@@ -154,6 +154,19 @@ fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
             break;
         }
     }
+}
+
+#[test]
+fn the_size_of_a_copy_counts_what_is_sent_but_wal() {
+    let servers = Servers::new("copy-size");
+    let bytes = || size(&servers.0.join("other"), &[(30, "fast".into())].into()).unwrap();
+    let before = bytes();
+    servers.write(
+        "left out",
+        "other/pg_wal/3 other/base/pgsql_tmp/2 other/pg_tblspc/30/PG_17_1/9/1 other/server.key",
+    );
+    servers.write("12345", "other/base/5/7 other/pg_tblspc/30/PG_18_1/16384/7");
+    assert_eq!(bytes(), before + 10);
 }
 
 #[test]
