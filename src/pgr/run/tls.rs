@@ -4,6 +4,9 @@ use crate::environment::{self, wrong};
 use crate::new_member::during;
 use local_group::Result;
 use rcgen::{CertificateParams, DnType, KeyPair};
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -34,7 +37,7 @@ impl Source {
         }
     }
 
-    /// The content of the copy. Only the server finds out whether the key fits.
+    /// The content of the copy.
     pub fn read(&self) -> Result<String> {
         let read = |file: &Path, label: &str| match environment::read(file)? {
             text if has_whole(&text, label) => Ok(text + "\n"),
@@ -45,6 +48,11 @@ impl Source {
         };
         let certificates = read(&self.certificate, "CERTIFICATE")?;
         let key = read(&self.key, "PRIVATE KEY")?;
+        if is_foreign(&key, &certificates) {
+            let certificate = self.certificate.display();
+            let why = format!("this key does not belong to the first certificate in {certificate}");
+            return Err(wrong(&self.key.display().to_string(), why));
+        }
         // One file may have both. Its certificates must not come twice.
         Ok(if key == certificates {
             key
@@ -58,6 +66,25 @@ impl Source {
 fn has_whole(text: &str, label: &str) -> bool {
     let [begins, ends] = ["-----BEGIN ", "-----END "].map(|mark| text.matches(mark).count());
     begins == ends && text.matches(&format!("{label}-----")).count() >= 2
+}
+
+/// Whether the first certificate is for another key. Only the server can judge a key that is
+/// encrypted, or of a rare kind.
+///
+/// A certificate has its public key as these very bytes. The parser of rustls would refuse those of
+/// version 1, which PostgreSQL takes.
+fn is_foreign(key: &str, certificates: &str) -> bool {
+    let compare = || {
+        let certificate = CertificateDer::from_pem_slice(certificates.as_bytes()).ok()?;
+        let key = any_supported_type(&PrivateKeyDer::from_pem_slice(key.as_bytes()).ok()?).ok()?;
+        let public = key.public_key()?;
+        Some(
+            !certificate
+                .windows(public.len())
+                .any(|part| part == &*public),
+        )
+    };
+    compare().unwrap_or(false)
 }
 
 /// Arguments for a server that is to use the copy.
@@ -107,7 +134,22 @@ fn write_private(file: &Path, content: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::has_whole;
+    use super::{has_whole, is_foreign};
+
+    #[test]
+    fn a_key_must_be_that_of_the_first_certificate() {
+        let [(own, key), (other, _)] = [(); 2].map(|()| {
+            let made = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
+            (made.cert.pem(), made.signing_key.serialize_pem())
+        });
+        let all = format!("{key}{own}{other}").replace('\n', "\r\n");
+        assert!(!is_foreign(&key, &own) && !is_foreign(&all, &all));
+        assert!(is_foreign(&key, &other) && is_foreign(&key, &format!("{other}{own}")));
+        assert!(!is_foreign(
+            &key.replace("PRIVATE", "ENCRYPTED PRIVATE"),
+            &other
+        ));
+    }
 
     #[test]
     fn a_file_that_is_being_written_is_not_taken() {
