@@ -7,7 +7,7 @@ use crate::environment::wrong;
 use crate::members::Entry;
 use crate::new_member::{self, Request};
 use crate::target::Target;
-use crate::{demo, diagnostics, drain, health, log, moving, restart, shrink, wait};
+use crate::{demo, diagnostics, drain, health, interrupt, log, moving, restart, shrink, wait};
 use local_group::server::StopMode;
 use local_group::{LocalGroup, Result, UpOptions, status, verify};
 use nix::sys::signal::Signal;
@@ -38,7 +38,9 @@ pub fn run(command: Command) -> Result<ExitCode> {
             ..
         } => {
             let [grace, timeout] = [grace, timeout].map(Duration::from_secs);
+            interrupt::watch()?;
             drain::drain(&target(server)?, grace, timeout, force)?;
+            interrupt::settle();
         }
         Command::Restart(flags) => restart::restart(&flags)?,
         Command::Up {
@@ -126,7 +128,12 @@ pub fn run(command: Command) -> Result<ExitCode> {
             } else {
                 server.start(START_TIMEOUT)?;
             }
-            status::wait_until(server, &["online", "drained"], START_TIMEOUT)?;
+            status::wait_started(server, START_TIMEOUT, |failure| {
+                println!(
+                    "member {} has failed, and tries to recover: {failure}",
+                    m.member
+                );
+            })?;
             // The member may be online for a moment before it drains.
             let drains = (server.open("postgres"))
                 .and_then(|mut session| session.query_one(&format!("SHOW {}", drain::SETTING)));

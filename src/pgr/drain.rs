@@ -3,7 +3,7 @@
 use crate::new_member::during;
 use crate::report::{Member, Report};
 use crate::target::{Answer, Target};
-use crate::wait;
+use crate::{interrupt, wait};
 use local_group::Result;
 use local_group::libpq::Connection;
 use std::sync::mpsc;
@@ -17,41 +17,90 @@ const BEFORE_STOP: Duration = Duration::from_secs(4);
 const TRANSACTIONS: &str = "SELECT format('%s at %s', pid, xact_start) FROM pg_stat_activity
     WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid()";
 
-/// Ends when the member can be stopped. After a failure it is in service as before.
+const NO_MAJORITY: &str =
+    "the members in service would be no majority without this one (see --force)";
+
+/// How a handover ends.
+#[derive(PartialEq, Eq, Debug)]
+enum Handover {
+    Done,
+    /// Another member drains at the same time, the group can spare only one, and that one goes
+    /// first.
+    GiveWay,
+}
+
+/// Ends when the member can be stopped. After a failure or a signal it is in service as before.
+///
+/// The drain is then left to [`interrupt::undo`] and to signals, until [`interrupt::settle`].
 pub fn drain(target: &Target, grace: Duration, timeout: Duration, force: bool) -> Result<()> {
-    let begun = Instant::now();
+    let (begun, target) = (Instant::now(), target.clone().in_one_session());
     let left = || timeout.saturating_sub(begun.elapsed());
-    let spare = move |session: &mut Connection| {
-        let report = Report::ask(session)?;
-        if force || others_are_a_majority(&report) {
-            return Ok(report);
-        }
-        Err("the members in service would be no majority without this one (see --force)".into())
+    let spare = move |session: &mut Connection| match Report::ask(session)? {
+        report if force || others_are_a_majority(&report) => Ok(report),
+        _ => Err(NO_MAJORITY.into()),
     };
-    let report = wait::until(target, left(), spare).map_err(during("checking the group"))?;
+    let await_turn =
+        |target: &Target| wait::until(target, left(), spare).map_err(during("checking the group"));
+    let report = await_turn(&target)?;
+    let (id, was_drained) = (report.member_id, report.state.starts_with("drain"));
     if !has_duties(&report) {
         println!(
-            "member {} is {}, and has nothing to hand over",
-            report.member_id, report.state
+            "member {id} is {}, and has nothing to hand over",
+            report.state
         );
         return Ok(());
     }
-    wait::until(target, Duration::ZERO, |session| set(session, "on"))
-        .map_err(during("draining"))?;
-    // Another member may have begun to drain at the same time.
-    if let Err(why) = wait::until(target, left(), move |session| is_drained(&spare(session)?)) {
-        if !report.state.starts_with("drain") {
-            undo(target)?;
+    let target = target.of_member(id);
+    let look = || {
+        wait::until(&target, left(), move |session| {
+            handover(&Report::ask(session)?, force, was_drained)
+        })
+    };
+    loop {
+        let (turn_on, own) = (
+            |session: &mut Connection| set(session, "on"),
+            target.clone(),
+        );
+        let outcome = interrupt::begin(
+            || wait::until(&target, Duration::ZERO, turn_on),
+            move || if was_drained { Ok(()) } else { undo(&own) },
+        );
+        let outcome = outcome.and_then(|()| look()).and_then(|first| {
+            if first == Handover::GiveWay {
+                return Ok(first);
+            }
+            // No balancer says that it has noticed. Meanwhile news of another drain arrives.
+            std::thread::sleep(grace);
+            look()
+        });
+        if outcome == Ok(Handover::Done) {
+            break;
         }
-        return Err(during("draining")(why));
+        interrupt::undo()?;
+        outcome.map_err(during("draining"))?;
+        println!("member {id} stays in service until another drain has ended");
+        await_turn(&target)?;
     }
-    // No balancer says that it has noticed.
-    std::thread::sleep(grace);
-    if let Err(why) = await_transactions(target, left()) {
+    if let Err(why) = await_transactions(&target, left()) {
         println!("a stop would end transactions: {why}");
     }
-    println!("member {} is drained", report.member_id);
+    println!("member {id} is drained");
     Ok(())
+}
+
+/// Of members that drain at once, the one with the lowest number goes first. A drain from before
+/// this command is not the command's to end.
+fn handover(report: &Report, force: bool, was_drained: bool) -> Answer<Handover> {
+    let goes_first = |m: &Member| {
+        m.id < report.member_id && m.state.as_ref().is_some_and(|s| s.starts_with("drain"))
+    };
+    if force || others_are_a_majority(report) {
+        is_drained(report).map(|()| Handover::Done)
+    } else if !was_drained && report.members.iter().any(goes_first) {
+        Ok(Handover::GiveWay)
+    } else {
+        Err(NO_MAJORITY.into())
+    }
 }
 
 pub fn undo(target: &Target) -> Result<()> {
@@ -131,4 +180,46 @@ fn await_transactions(target: &Target, timeout: Duration) -> Answer<()> {
             count => Err(format!("{count} still open")),
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(own: u16, states: &[&str]) -> Report {
+        let member = |(id, state): (u16, &&str)| Member {
+            id,
+            role: "voter".into(),
+            is_connected: true,
+            state: Some((*state).into()),
+            ..Member::default()
+        };
+        Report {
+            member_id: own,
+            state: states[usize::from(own) - 1].into(),
+            members: (1..).zip(states).map(member).collect(),
+            ..Report::default()
+        }
+    }
+
+    #[test]
+    fn of_two_drains_only_the_one_with_the_higher_number_gives_way() {
+        let both = ["draining", "online", "drained"];
+        assert_eq!(
+            handover(&report(1, &both), false, false),
+            Err(NO_MAJORITY.into())
+        );
+        assert_eq!(
+            handover(&report(3, &both), false, false),
+            Ok(Handover::GiveWay)
+        );
+        assert!(handover(&report(3, &both), false, true).is_err());
+        assert_eq!(handover(&report(3, &both), true, false), Ok(Handover::Done));
+        let five = ["drained", "drained", "online", "online", "online"];
+        assert_eq!(
+            handover(&report(2, &five), false, false),
+            Ok(Handover::Done)
+        );
+        assert!(handover(&report(3, &["failed", "online", "drained"]), false, false).is_err());
+    }
 }

@@ -10,6 +10,7 @@ mod drain;
 mod environment;
 mod health;
 mod http;
+mod interrupt;
 mod json;
 mod log;
 mod members;

@@ -11,6 +11,7 @@ const LAG_SECONDS_MAX: f64 = 60.0;
 const NAMES_MAX: usize = 5;
 
 /// A group, as one member knows it.
+#[derive(Default)]
 pub struct Report {
     pub group: String,
     pub database: String,
@@ -24,6 +25,7 @@ pub struct Report {
 }
 
 /// A member. `None` stands for what is unknown.
+#[derive(Default)]
 pub struct Member {
     pub id: u16,
     pub address: String,

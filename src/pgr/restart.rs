@@ -13,7 +13,7 @@ use crate::report::{Member, Report};
 use crate::status::TIMEOUT;
 use crate::survey::Configuration;
 use crate::target::{Answer, RESTART, SUPERVISED, Target};
-use crate::{drain, wait};
+use crate::{drain, interrupt, wait};
 use local_group::libpq::{Connection, Conninfo};
 use local_group::{LocalGroupError, Result};
 use std::time::Duration;
@@ -29,6 +29,7 @@ struct Ready {
 }
 
 pub fn restart(flags: &Restart) -> Result<()> {
+    interrupt::watch()?;
     let target =
         Target::with_password(flags.server.dir.clone(), flags.server.connection.as_deref())?;
     let turns = plan(&target, flags)?;
@@ -66,7 +67,7 @@ fn plan(target: &Target, flags: &Restart) -> Result<Vec<(u16, Target)>> {
             turns.push((member, ready));
         }
     }
-    // An interrupted command has left its member drained. The lead should move only once.
+    // A command that was killed has left its member drained. The lead should move only once.
     turns.sort_by_key(|(member, ready)| (!ready.is_drained, member.is_leader));
     let way = |(member, ready): (&Member, Ready)| {
         let way = match member.id == report.member_id && target.is_local() {
@@ -74,7 +75,7 @@ fn plan(target: &Target, flags: &Restart) -> Result<Vec<(u16, Target)>> {
             // The user may have named a balancer, which leads elsewhere the next time.
             false => Target::at(members::look(&ways.like, member).unwrap_or(ready.server)),
         };
-        (member.id, way.of_member(member.id))
+        (member.id, way.of_member(member.id).in_one_session())
     };
     Ok(turns.into_iter().map(way).collect())
 }
@@ -126,8 +127,9 @@ fn take_turn(id: u16, member: &Target, flags: &Restart) -> Result<()> {
     });
     if outcome.is_err() {
         // If its server still runs, that should take clients again.
-        let _ = drain::undo(member);
+        let _ = interrupt::undo();
     }
+    interrupt::settle();
     outcome.map(|_| println!("member {id} is online again"))
 }
 

@@ -7,6 +7,7 @@ use local_group::Result;
 use local_group::libpq::{Connection, Conninfo};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 /// A file in a data directory that `pgr run` is filling. Nothing there is worth keeping.
 pub const UNFINISHED: &str = "pgr.unfinished";
@@ -26,6 +27,8 @@ pub struct Target {
     data: Option<PathBuf>,
     /// The member that must answer. A balancer may lead to another one each time.
     member: Option<u16>,
+    /// The session that all clones share, after [`Target::in_one_session`].
+    session: Option<Arc<Mutex<Kept>>>,
 }
 
 impl Target {
@@ -76,6 +79,7 @@ impl Target {
             conninfo,
             data: None,
             member: None,
+            session: None,
         }
     }
 
@@ -83,6 +87,18 @@ impl Target {
     pub fn of_member(self, id: u16) -> Target {
         let member = Some(id);
         Target { member, ..self }
+    }
+
+    /// Lets all who poll this target share one session. A balancer keeps the sessions of a drained
+    /// member, but gives it no new one.
+    pub fn in_one_session(self) -> Target {
+        let session = Some(self.session());
+        Target { session, ..self }
+    }
+
+    /// The shared session, or else one for the caller alone.
+    pub fn session(&self) -> Arc<Mutex<Kept>> {
+        self.session.clone().unwrap_or_default()
     }
 
     /// Whether the server is that of a data directory.
@@ -108,14 +124,15 @@ impl Target {
         Ok(self.conninfo.at_own(&host, port))
     }
 
+    /// Whether `pgr run` is still filling the data directory.
+    pub fn awaits_data(&self) -> bool {
+        let has = |mark| (self.data.as_ref()).is_some_and(|data| data.join(mark).exists());
+        has(UNFINISHED) || has(JOINING)
+    }
+
     /// Connects to a server that is meant for clients.
     pub fn open(&self) -> Answer<Connection> {
-        let has = |mark| {
-            self.data
-                .as_ref()
-                .is_some_and(|data| data.join(mark).exists())
-        };
-        if has(UNFINISHED) || has(JOINING) {
+        if self.awaits_data() {
             return Err("the server does not have its data yet".into());
         }
         let mut session = self.open_any()?;

@@ -1,10 +1,10 @@
 //! `pgr wait`: ends when a member is online.
 
 use crate::report::Report;
-use crate::target::{Answer, Kept, Target};
+use crate::target::{Answer, Target};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
-use std::sync::mpsc;
+use std::sync::{PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,9 +46,11 @@ pub fn until<T: Send + 'static>(
 ) -> Answer<T> {
     let (begun, target, (sender, answers)) = (Instant::now(), target.clone(), mpsc::channel());
     std::thread::spawn(move || {
-        let mut session = Kept::default();
+        let session = target.session();
         loop {
-            let answer = session.or_open(|| target.open()).and_then(&ask);
+            let answer = (session.lock().unwrap_or_else(PoisonError::into_inner))
+                .or_open(|| target.open())
+                .and_then(&ask);
             let is_good = answer.is_ok();
             if sender.send(answer).is_err() || is_good || timeout.is_zero() {
                 return;

@@ -132,14 +132,39 @@ pub fn wait_pool_free(server: &Server, timeout: Duration) -> Result<()> {
 
 /// Waits until a member accepts clients of its replicated database.
 pub fn wait_online(server: &Server, timeout: Duration) -> Result<()> {
-    wait_until(server, &["online"], timeout)
+    wait_until(server, &["online"], timeout, |_| false)
 }
 
-/// The same, but any of these states ends the wait.
-pub fn wait_until(server: &Server, states: &[&str], timeout: Duration) -> Result<()> {
+/// The same, but a drained member will do, and one that has failed gets the time to repair itself.
+/// `tell` gets its first failure.
+pub fn wait_started(server: &Server, timeout: Duration, tell: impl FnOnce(&str)) -> Result<()> {
+    let mut tell = Some(tell);
+    wait_until(server, &["online", "drained"], timeout, |failure| {
+        let may_heal = !failure.contains("this server keeps its data");
+        if let Some(tell) = tell.take_if(|_| may_heal) {
+            tell(failure);
+        }
+        may_heal
+    })
+}
+
+fn wait_until(
+    server: &Server,
+    states: &[&str],
+    timeout: Duration,
+    mut may_heal: impl FnMut(&str) -> bool,
+) -> Result<()> {
     let (mut last, mut asked) = (String::new(), Asked::new(server));
     wait_for(timeout, || match asked.state() {
         Ok(g) if states.contains(&&*g.state) => Some(Ok(())),
+        Ok(GroupState {
+            state,
+            failure: Some(failure),
+            ..
+        }) if state == "failed" && may_heal(&failure) => {
+            last = format!("it is failed: {failure}");
+            None
+        }
         Ok(g) if g.state == "failed" || g.state == "left" => Some(Err(LocalGroupError::on(
             server,
             "waiting until it is online",
