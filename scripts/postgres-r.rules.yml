@@ -28,6 +28,11 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} does not reach member {{ $labels.member_id }}"}
+      - alert: PostgresRFewerVoters
+        expr: postgres_r_voters < on (job, instance) group_left max by (job, instance) (max_over_time(postgres_r_voters[1d]))
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "the group of {{ $labels.instance }} has fewer voters than it had in the last day"}
       - alert: PostgresRLag
         expr: postgres_r_member_lag_seconds > 60 and postgres_r_member_is_self == 1
         for: 2m
@@ -86,6 +91,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} no longer archives its WAL"}
+      - alert: PostgresRBackupFails
+        expr: postgres_r_backup_fails == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} fails to take backups; the log of pgr run has the reason"}
+      - alert: PostgresRBackupOverdue
+        expr: postgres_r_backup_overdue == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has missed two backups"}
       - alert: PostgresRDiskFills
         expr: postgres_r_disk_free_bytes / postgres_r_disk_size_bytes < 0.1
         for: 5m

@@ -9,8 +9,8 @@ use crate::report::Report;
 use crate::status::{TIMEOUT, print_survey, print_table};
 use crate::survey::{Configuration, Survey};
 use crate::target::Answer;
-use local_group::Result;
-use local_group::libpq::Connection;
+use local_group::libpq::{self, Connection};
+use local_group::{Result, scope};
 use std::fmt::Write as _;
 
 /// Headings, each with the text after FROM.
@@ -19,7 +19,6 @@ const SECTIONS: &[(&str, &str)] = &[
     ("group", "pg_stat_get_replication_group()"),
     ("members", "pg_stat_get_replication_members()"),
     ("health", "pg_stat_get_replication_health()"),
-    ("conflicts", "pg_stat_get_replication_conflicts()"),
     ("blockers", "pg_stat_get_replication_blockers()"),
     ("round trips", "pg_stat_get_replication_round_trips()"),
     ("lock waits", "pg_stat_get_replication_lock_waits()"),
@@ -31,6 +30,9 @@ const SECTIONS: &[(&str, &str)] = &[
     ("processes", "(SELECT backend_type, state, wait_event_type, wait_event, count(*), min(xact_start) AS oldest_transaction
         FROM pg_stat_activity GROUP BY 1, 2, 3, 4 ORDER BY 1, 2, 3, 4)"),
 ];
+
+/// Each database shows its own.
+const CONFLICTS: &str = "SELECT to_jsonb(r) FROM (SELECT current_database(), * FROM pg_stat_get_replication_conflicts()) r";
 
 const LEFT_OUT: &str = "(left out)";
 
@@ -56,18 +58,17 @@ pub fn print(entry: Entry) -> Result<()> {
 /// A section that fails, as on an earlier release, has the error in place of its rows.
 fn describe(server: &mut Connection, _: &Report) -> Answer<String> {
     let mut text = String::new();
-    let mut section = |heading: &str, lines: Vec<String>| {
+    let mut section = |heading: &str, lines: libpq::Result<Vec<String>>| {
         let _ = writeln!(text, "\n## {heading}");
+        let lines = lines.unwrap_or_else(|e| vec![format!("error: {e}")]);
         text.extend(lines.into_iter().map(|line| line + "\n"));
     };
     for (heading, source) in SECTIONS {
-        let rows = server.query(&format!("SELECT to_jsonb(r) - 'failure' FROM {source} r"));
-        let lines = rows.map(|rows| rows.iter().map(|row| row.text(0).into()).collect());
-        section(
-            heading,
-            lines.unwrap_or_else(|e| vec![format!("error: {e}")]),
-        );
+        let sql = format!("SELECT to_jsonb(r) - 'failure' FROM {source} r");
+        section(heading, texts(server, &sql));
     }
+    let conflicts = scope::in_all(server, |database| texts(database, CONFLICTS));
+    section("conflicts", conflicts);
     let configuration = Configuration::ask(server).map_err(|e| e.to_string())?;
     let changed = configuration
         .settings
@@ -83,10 +84,18 @@ fn describe(server: &mut Connection, _: &Report) -> Answer<String> {
             }
         )
     });
-    section("settings that differ from their defaults", lines.collect());
+    section(
+        "settings that differ from their defaults",
+        Ok(lines.collect()),
+    );
     if let Some(rules) = configuration.rules {
-        section("pg_hba.conf", rules.hba);
-        section("pg_ident.conf", rules.ident);
+        section("pg_hba.conf", Ok(rules.hba));
+        section("pg_ident.conf", Ok(rules.ident));
     }
     Ok(text)
+}
+
+fn texts(server: &mut Connection, sql: &str) -> libpq::Result<Vec<String>> {
+    let rows = server.query(sql)?;
+    Ok(rows.iter().map(|row| row.text(0).into()).collect())
 }

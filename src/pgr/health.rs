@@ -33,7 +33,11 @@ const IS_READ_ONLY: &str = "(SELECT bool_and(coalesce(
           WHERE datname = g.database OR oid IN (SELECT objid FROM pg_shdepend WHERE (refclassid, deptype) = ('pg_database'::regclass, 'g'))
           ORDER BY datname IN ('postgres', 'template1'), datname <> g.database FETCH FIRST ROW WITH TIES) d)";
 
+/// A server without a group has such a process only while it takes its first copy.
+const IS_COPYING: &str = "SELECT FROM pg_stat_activity WHERE backend_type = 'replication copy'";
+
 const PAGE: &str = "/status";
+const METRICS: &str = "/metrics";
 
 /// Answers HTTP requests on an address until the process ends.
 pub fn serve(address: &str, connection: &str) -> Result<()> {
@@ -55,14 +59,19 @@ pub fn answer(listener: &TcpListener, mut target: Target) -> ! {
         .with("connect_timeout", TIMEOUT.as_secs())
         .with("tcp_user_timeout", TIMEOUT.as_millis())
         .with_default("application_name", "pgr health");
-    // The page waits for other members. That must not delay a balancer's check.
-    let (pages, others) = (Member::spawn(target.clone()), Member::spawn(target));
+    // The page waits for other members, and the metrics for other databases. Neither must delay a
+    // balancer's check.
+    let [pages, metrics, others] = [(); 3].map(|()| Member::spawn(target.clone()));
     http::serve(listener, move |path| {
         if path == "/alive" {
             return Response::text(200, "alive");
         }
         let (reply, answer) = mpsc::channel();
-        let requests = if path == PAGE { &pages } else { &others };
+        let requests = match path {
+            PAGE => &pages,
+            METRICS => &metrics,
+            _ => &others,
+        };
         let sent = requests.try_send((path.to_owned(), reply)).ok();
         sent.and_then(|()| answer.recv_timeout(ANSWER_TIMEOUT).ok())
             .unwrap_or_else(|| unavailable(path, "the server does not answer"))
@@ -125,12 +134,24 @@ impl Member {
             "/in-step" => self.is(&format!(
                 "state = 'online' AND last_ordered_gid - last_committed_gid <= {IN_STEP_MAX}"
             ))?,
-            "/metrics" => metrics::collect(self.client()?)?.map(|text| Response::text(200, &text)),
+            METRICS => self.metrics()?.map(|text| Response::text(200, &text)),
             PAGE => self.page()?,
             _ => Some(Response::text(
                 404,
                 "/writable, /readable, /in-step, /alive, /metrics, /status",
             )),
+        })
+    }
+
+    /// A server that joins is not down, however long its copy takes.
+    fn metrics(&mut self) -> libpq::Result<Option<String>> {
+        if self.target.awaits_data() {
+            return Ok(Some(metrics::of_newcomer()));
+        }
+        let session = self.client()?;
+        Ok(match metrics::collect(session)? {
+            None => (session.query_opt(IS_COPYING)?).map(|_| metrics::of_newcomer()),
+            all => all,
         })
     }
 

@@ -1,18 +1,35 @@
 //! The statistics of a member in the text format of Prometheus.
 
 use super::report::{Report, members_source};
-use super::survey::{Archiving, Facts};
-use local_group::libpq::{Connection, Result};
+use super::survey::{Archiving, BackupState, Facts};
+use local_group::libpq::{Connection, Error, Result, Row};
+use local_group::scope;
 use pgr_core::group_state::GroupState;
 use std::fmt::Write as _;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+/// The conflicts of databases that have not answered in this time are left out.
+const CONFLICTS_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Without conflicts, or while the databases are closed, none needs to be entered.
+const HAS_CONFLICTS: &str = "SELECT FROM pg_stat_get_replication_group()
+    WHERE certification_failures + local_victims + replays > 0
+        AND state IN ('online', 'no_quorum', 'stalled', 'lagging', 'draining', 'drained')";
 
 /// A metric: the end of its name, its SQL expression, and its help. A name that ends with `_total`
 /// is a counter's.
 type Metric = (&'static str, &'static str, &'static str);
 
+const FAILURE: Metric = (
+    "failure",
+    "concat(failure) <> ''",
+    "Whether the column failure has a text.",
+);
+
 #[rustfmt::skip]
 const GROUP: &[Metric] = &[
-    ("failure", "concat(failure) <> ''", "Whether the column failure has a text."),
+    FAILURE,
     ("incarnation", "incarnation", "How often this member has started."),
     ("last_committed_gid", "last_committed_gid", "The position up to which this member shows all transactions."),
     ("last_ordered_gid", "last_ordered_gid", "The last position that the group has ordered."),
@@ -102,17 +119,9 @@ pub fn collect(server: &mut Connection) -> Result<Option<String>> {
         &[id, address, state],
         &[STATE],
     )?;
-    let (conflicts, relation) = (
-        "pg_stat_get_replication_conflicts()",
-        ("relation", "relid::regclass"),
-    );
-    text += &family(
-        server,
-        "postgres_r_conflicts",
-        conflicts,
-        &[relation],
-        CONFLICTS,
-    )?;
+    if server.query_opt(HAS_CONFLICTS)?.is_some() {
+        text += &of_conflicts(server);
+    }
     // The group's state matters most when these can't be had.
     if let Some(report) = Report::query(server)?
         && let Ok(facts) = Facts::ask(server, &report)
@@ -122,9 +131,38 @@ pub fn collect(server: &mut Connection) -> Result<Option<String>> {
     Ok(Some(text))
 }
 
+/// The metrics of a server that waits for its first copy, and so has no number yet.
+pub fn of_newcomer() -> String {
+    let mut text = heading("postgres_r_state", STATE.2);
+    for state in GroupState::ALL {
+        let (name, value) = (state.name(), u8::from(state == GroupState::Joining));
+        let _ = writeln!(text, "postgres_r_state{{state=\"{name}\"}} {value}");
+    }
+    text + &heading("postgres_r_failure", FAILURE.2) + "postgres_r_failure 0\n"
+}
+
+/// Only its own database knows the name of a table. A thread enters them, because a login may wait.
+fn of_conflicts(server: &Connection) -> String {
+    let labels = [
+        ("database", "current_database()"),
+        ("relation", "relid::regclass"),
+    ];
+    let sql = query("pg_stat_get_replication_conflicts()", &labels, CONFLICTS);
+    let (begun, way, (sender, answers)) = (Instant::now(), server.same_server(), mpsc::channel());
+    std::thread::spawn(move || {
+        scope::visit(&mut Connection::open_at_once(&way)?, |database| {
+            (sender.send(database.query(&sql)?)).map_err(|_| Error::new("the time is over"))
+        })
+    });
+    let next = || answers.recv_timeout(CONFLICTS_TIMEOUT.saturating_sub(begun.elapsed()));
+    let rows = Vec::from_iter(std::iter::from_fn(|| next().ok()).flatten());
+    samples(&rows, "postgres_r_conflicts", &labels, CONFLICTS)
+}
+
 /// The label `system_id` lets a query compare the members of one group.
 fn of_facts(member_id: u16, facts: &Facts) -> String {
     let (configuration, slots) = (&facts.configuration, &facts.slots);
+    let backups = facts.backups;
     let count = |count: usize| Some(count as f64);
     let flag = |is: bool| Some(f64::from(u8::from(is)));
     #[rustfmt::skip]
@@ -136,6 +174,11 @@ fn of_facts(member_id: u16, facts: &Facts) -> String {
         ("pending_restart_settings", count(configuration.pending_restart.len()), "Settings that a restart would change."),
         ("archiving", flag(facts.archiving != Archiving::Off), "Whether archive_mode is on."),
         ("archiving_fails", flag(facts.archiving == Archiving::Failing), "Whether archiving fails, or lacks a command."),
+        ("backups", flag(backups.state != BackupState::Off), "Whether pgr run takes backups of this member."),
+        ("backup_fails", flag(backups.state == BackupState::Failing), "Whether the last attempt to take a backup has failed."),
+        ("backup_overdue", flag(backups.is_overdue(facts.clock.time)), "Whether the last backup is older than two intervals and an hour."),
+        ("last_backup_timestamp_seconds", backups.last, "The end of this member's last backup, since 1970."),
+        ("backup_interval_seconds", backups.interval, "The time between two backups."),
         ("disk_free_bytes", facts.disk.map(|disk| disk.free as f64), "Free space on the disk of the data or of WAL, whichever is fuller."),
         ("disk_size_bytes", facts.disk.map(|disk| disk.size as f64), "The size of that disk."),
         ("clock_seconds", Some(facts.clock.time), "The server's clock, since 1970."),
@@ -155,10 +198,7 @@ fn of_facts(member_id: u16, facts: &Facts) -> String {
             labels += &format!(",release=\"{}\"", facts.release);
         }
         let name = format!("postgres_r_{name}");
-        let _ = writeln!(
-            text,
-            "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{{{labels}}} {value}"
-        );
+        let _ = writeln!(text, "{}{name}{{{labels}}} {value}", heading(&name, help));
     }
     text
 }
@@ -172,24 +212,34 @@ fn family(
     labels: &[(&str, &str)],
     metrics: &[Metric],
 ) -> Result<String> {
+    let rows = server.query(&query(source, labels, metrics))?;
+    Ok(samples(&rows, prefix, labels, metrics))
+}
+
+fn query(source: &str, labels: &[(&str, &str)], metrics: &[Metric]) -> String {
     let columns: Vec<&str> = (labels.iter().map(|l| l.1))
         .chain(metrics.iter().map(|m| m.1))
         .collect();
-    let rows = server.query(&format!("SELECT {} FROM {source}", columns.join(", ")))?;
+    format!("SELECT {} FROM {source}", columns.join(", "))
+}
+
+fn heading(name: &str, help: &str) -> String {
+    let kind = if name.ends_with("_total") {
+        "counter"
+    } else {
+        "gauge"
+    };
+    format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
+}
+
+/// `rows` are those of [`query`].
+fn samples(rows: &[Row], prefix: &str, labels: &[(&str, &str)], metrics: &[Metric]) -> String {
     let mut text = String::new();
     for (column, (name, _, help)) in (labels.len()..).zip(metrics) {
         if rows.iter().any(|row| row.get(column).is_some()) {
-            let kind = if name.ends_with("_total") {
-                "counter"
-            } else {
-                "gauge"
-            };
-            let _ = writeln!(
-                text,
-                "# HELP {prefix}_{name} {help}\n# TYPE {prefix}_{name} {kind}"
-            );
+            text += &heading(&format!("{prefix}_{name}"), help);
         }
-        for row in &rows {
+        for row in rows {
             let value = match row.get(column) {
                 None => continue,
                 Some("t") => "1",
@@ -204,5 +254,5 @@ fn family(
             let _ = writeln!(text, "{prefix}_{name}{{{}}} {value}", labels.join(","));
         }
     }
-    Ok(text)
+    text
 }

@@ -10,7 +10,8 @@ const HEAD: &str = r#"<!DOCTYPE html>
 <meta http-equiv="refresh" content="10">
 <style>
 :root { color-scheme: light dark; font-family: sans-serif }
-table { border-collapse: collapse; margin-bottom: 2em }
+h2 { font-size: 1.1em; margin: 1.5em 0 .5em }
+table { border-collapse: collapse; display: block; overflow-x: auto }
 th, td { border-bottom: 1px solid gray; padding: .3em .8em; text-align: left; white-space: nowrap }
 li { color: light-dark(darkred, salmon); font-weight: bold }
 </style>
@@ -26,7 +27,9 @@ pub fn of_group(report: &Report, survey: &Survey) -> String {
         "" => element("p", "No problem was found."),
         _ => format!("<ul>{problems}</ul>\n"),
     };
+    body += &element("h2", "The group");
     body += &table(&report.table());
+    body += &element("h2", "What each member says of itself");
     body += &table(&survey.table());
     body.extend((findings.notes.iter()).map(|note| element("p", &format!("Note: {note}"))));
     page(&format!("Postgres-R: {}", report.group), &body)

@@ -68,6 +68,14 @@ certified() {
 step "a member takes the operator's certificate" logged certified
 renewed() { issue second && at_last verifies second c && ! verifies first c; }
 step "a renewed one takes effect by itself" logged renewed
+mismatched() {
+	local before
+	before=$(cat "${data_of[c]}/pgsql_tmp.tls")
+	openssl genrsa -traditional 2048 >"$homes/c/tls.key" &&
+		says c 'certificate stays as it is: .*tls.key: this key does not belong' &&
+		gives "$before" cat "${data_of[c]}/pgsql_tmp.tls" && verifies second c
+}
+step "the key of another certificate is refused, and the old pair stays" logged mismatched
 broken() {
 	echo nonsense >"$homes/c/tls.key" && says c 'tls.key: it has no PRIVATE KEY' &&
 		verifies second c && on c pg_basebackup -U postgres -Ft -D - -X none -c fast |
@@ -79,6 +87,26 @@ is_sound() { attempt "$1" pgr status -D data; }
 compared() { : >"$work/log" && is_sound a && ! grep -E 'note:' "$work/log"; }
 for name in a b c; do echo 'host all guest all reject' >>"${data_of[$name]}/pg_hba.conf"; done
 step "pgr status finds all members alike" at_last compared
+knows_disks() { on a pgr status -D data | grep -c ' %)'; }
+step "it knows the free disk of other machines" gives 3 knows_disks
+
+state() { ask "$1" 'SELECT state FROM pg_stat_replication_group'; }
+drains_in_turn() {
+	local name first second
+	local -A machine_of
+	for name in a b; do
+		on "$name" pgr drain -D data --grace 3 --timeout 150 &
+		machine_of[$!]=$name
+	done
+	wait -n -p first "${!machine_of[@]}" || return 1
+	name=${machine_of[$first]}
+	unset "machine_of[$first]"
+	second=${machine_of[*]}
+	gives drained state "$name" && at_last gives online state "$second" &&
+		on "$name" pgr drain -D data --undo && wait "${!machine_of[@]}" &&
+		gives drained state "$second" && on "$second" pgr drain -D data --undo && is_whole
+}
+step "two drains at once take turns" logged drains_in_turn
 
 restart() { # flags
 	on a env -u PGPASSWORD -u POSTGRES_PASSWORD bash -c \
@@ -142,6 +170,21 @@ keeps_sessions() {
 	outlasts drained && ! grep 'is DOWN' "$homes/d/log" && on c pgr drain -D data --undo &&
 		at_last session -c SELECT
 }
+interrupted() {
+	local drain
+	on d sh -c 'echo $$ >pid; exec pgr drain --grace 600 "host=localhost user=postgres"' &
+	drain=$!
+	at_last turns_away && kill -TERM "$(cat "$homes/d/pid")" && ! wait "$drain" &&
+		at_last session -c SELECT
+}
+# No member has port 5433, so only the balancer leads to member c.
+restarts_behind() {
+	local before
+	before=$(started c)
+	set_on c 'max_files_per_process = 999' && ask c 'SELECT pg_reload_conf()' &&
+		on d pgr restart --pending --grace 3 'host=localhost,a,b port=5433,5432,5432 user=postgres' &&
+		[ "$(started c)" != "$before" ] && gives online state c
+}
 ends_sessions() {
 	! outlasts ip -n "$net" link set port2 down &&
 		grep 'connection to server was lost' "$work/session" &&
@@ -151,6 +194,8 @@ if command -v haproxy >/dev/null; then
 	at_exit=('crash d' "${at_exit[@]}")
 	step "the balancer leads to a member" logged balanced
 	step "it sends a drained member no new sessions, and keeps the old ones" logged keeps_sessions
+	step "a drain through it ends when the command is interrupted" logged interrupted
+	step "pgr restart works through it" logged restarts_behind
 	step "it ends the sessions of a machine without power" logged ends_sessions
 	crash d
 else

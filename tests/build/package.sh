@@ -18,6 +18,9 @@ check "it needs none of them" lacks Depends '(libperl|libpython|libtcl|libpq)'
 manual=$(echo "$tree"/usr/share/doc/postgres-r-*)
 check "it has the manual" cmp "$top/docs/backups.md" "$manual/backups.md"
 check "it has PostgreSQL's copyright" grep -q 'PostgreSQL Global Development Group' "$manual/copyright"
+for file in postgres-r.{rules.yml,dashboard.json}; do
+	check "it has $file" cmp "$top/scripts/$file" "$tree"/usr/lib/postgres-r/*/share/"$file"
+done
 
 # With a server that is in no group. run-inputs.sh has a member.
 serves() {

@@ -63,6 +63,13 @@ tests:
       - {series: 'postgres_r_archiving_fails{instance="sick"}', values: 1+0x300}
       - {series: 'postgres_r_archiving{instance="sound"}', values: 0+0x300}
       - {series: 'postgres_r_archiving{instance="sick"}', values: 1+0x200 0+0x99}
+      - {series: 'postgres_r_backup_fails{instance="sound"}', values: 0+0x300}
+      - {series: 'postgres_r_backup_fails{instance="sick"}', values: 1+0x300}
+      - {series: 'postgres_r_backup_overdue{instance="sound"}', values: 0+0x300}
+      - {series: 'postgres_r_backup_overdue{instance="sick"}', values: 1+0x300}
+      - {series: 'postgres_r_voters{instance="sound"}', values: 3+0x200 5+0x99}
+      - {series: 'postgres_r_voters{instance="sick",member_id="1"}', values: 3+0x200}
+      - {series: 'postgres_r_voters{instance="sick",member_id="4"}', values: _x202 2+0x99}
       - {series: 'postgres_r_disk_free_bytes{instance="sound"}', values: 50+0x300}
       - {series: 'postgres_r_disk_free_bytes{instance="sick"}', values: 5+0x300}
       - {series: 'postgres_r_disk_size_bytes{instance="sound"}', values: 100+0x300}
@@ -87,6 +94,9 @@ tests:
           - {labels: '{alertname="PostgresRRestartPending", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRArchivingFails", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRArchivingEnded", instance="sick"}', value: 1}
+          - {labels: '{alertname="PostgresRBackupFails", instance="sick"}', value: 1}
+          - {labels: '{alertname="PostgresRBackupOverdue", instance="sick"}', value: 1}
+          - {labels: '{alertname="PostgresRFewerVoters", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRDiskFills", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRClock", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRSlotLost", instance="sick"}', value: 1}

@@ -1,6 +1,8 @@
 //! An empty, an outdated and a damaged server take their copies with only seeds and the secret.
 
+use crate::health::Health;
 use crate::join_command::add;
+use crate::pgr_command::pgr;
 use local_group::Server;
 use local_group::group::query_one;
 use local_group::server::{StopMode, wait_for};
@@ -84,6 +86,9 @@ fn two_empty_servers_join_at_once_and_one_is_killed_meanwhile() {
         },
         || {
             await_log(&new[0], "MB of a new copy are here");
+            let (status, metrics) = Health::of(&group, 2).get("/metrics");
+            let is_joining = metrics.contains("postgres_r_state{state=\"joining\"} 1");
+            assert!(status == 200 && is_joining, "{metrics}");
             new[0].kill().expect("kill");
             group.execute(1, "CREATE DATABASE meanwhile TEMPLATE shop");
         },
@@ -175,7 +180,8 @@ fn the_member_that_began_the_group_takes_a_copy_with_all_databases_and_tablespac
 
     first.stop(StopMode::Fast).expect("stop");
     fs::write(first.data.join("pg_group/diverged"), "it has other rows").expect("write");
-    group.start_quietly(1);
+    let (succeeded, text) = pgr(&group, &["start", "-D", ".", "1"], &[]);
+    assert!(succeeded, "{text}");
     group.await_resync(first, 4);
     assert_eq!((taken(first), group.assert_identical()), (2, 4));
 }
@@ -237,7 +243,7 @@ fn two_joins_run_at_once() {
                 let arguments = [
                     "join", "--from", &from, "--listen", &listen, "-D", &data, "--port", &port,
                 ];
-                let (succeeded, text) = crate::pgr_command::pgr(&group, &arguments, &[]);
+                let (succeeded, text) = pgr(&group, &arguments, &[]);
                 assert!(succeeded, "{text}");
             });
         }

@@ -67,25 +67,36 @@ pub fn all_local(member: &mut Connection) -> Result<Vec<String>> {
     Ok(local.chain(in_all(member, local_tables)?).collect())
 }
 
-/// What `look` finds in the replicated databases of a member. It enters only those that let this
-/// user in, and no others if there are very many.
+/// What `look` finds in the databases that [`visit`] enters.
 pub fn in_all(
     member: &mut Connection,
     look: impl Fn(&mut Connection) -> Result<Vec<String>>,
 ) -> Result<Vec<String>> {
     let mut found = Vec::new();
+    visit(member, |database| {
+        look(database).map(|more| found.extend(more))
+    })?;
+    Ok(found)
+}
+
+/// Runs `work` in the replicated databases of a member. It enters only those that let this user in,
+/// and no others if there are very many.
+pub fn visit(
+    member: &mut Connection,
+    mut work: impl FnMut(&mut Connection) -> Result<()>,
+) -> Result<()> {
     let all = databases(member)?;
     let enters = all.len() <= ENTERED_MAX;
     for database in all.into_iter().filter(|database| !database.is_local()) {
         if database.is_current {
-            found.extend(look(member)?);
+            work(member)?;
         } else if enters
             && database.takes_connections
             && let Ok(mut other) =
                 Connection::open_at_once(&member.same_server().with("dbname", database.name))
         {
-            found.extend(look(&mut other)?);
+            work(&mut other)?;
         }
     }
-    Ok(found)
+    Ok(())
 }

@@ -8,6 +8,7 @@ use super::watch::Watch;
 use super::{secret, tls};
 use crate::drain;
 use crate::new_member::{during, program};
+use crate::survey::Disk;
 use crate::target::{Answer, Kept, RESTART, SUPERVISED, Target};
 use crate::wait::pause_after;
 use local_group::libpq::{Connection, Ping};
@@ -36,6 +37,8 @@ pub struct Server {
     child: Child,
     watch: Watch,
     target: Target,
+    /// Where the free space is noted. A server for setup has no note.
+    noted_in: Option<PathBuf>,
     /// The file that asks for a restart, until it has been seen. A server for setup has none.
     restart: RefCell<Option<PathBuf>>,
 }
@@ -116,6 +119,7 @@ impl Server {
             child: Child::start("starting the server", &mut command, Kind::Server)?,
             watch: watch.clone(),
             target: target.clone(),
+            noted_in: (purpose == Purpose::Clients).then(|| options.data.clone()),
             restart: RefCell::new(
                 (purpose == Purpose::Clients).then(|| options.data.join(RESTART)),
             ),
@@ -128,6 +132,7 @@ impl Server {
         if let Some(status) = self.child.end_within(time) {
             return Some(status);
         }
+        self.noted_in.iter().for_each(|data| Disk::note(data));
         if self.watch.refresh() {
             self.child.send(Signal::SIGHUP);
         }

@@ -1,13 +1,11 @@
 //! What one server says about itself. Any role may ask; what it may not see stays unknown.
 
+use super::backups::Backups;
 use super::configuration::Configuration;
+use super::disk::Disk;
 use crate::report::Report;
 use crate::target::Answer;
-use local_group::libpq::{Connection, Result, Row};
-use nix::sys::statvfs::statvfs;
-use std::fmt;
-use std::ops::Range;
-use std::path::{Path, PathBuf};
+use local_group::libpq::{Connection, Result};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const SERVER: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([^,]*)'),
@@ -24,11 +22,6 @@ const SLOTS: &str = "SELECT slot_name, invalidation_reason IS NOT NULL, NOT acti
 
 const FAILOVER_SLOTS: &str = "SELECT slot_name, state FROM pg_stat_get_replication_failover_slots() WHERE state <> 'ready' ORDER BY 1";
 
-/// A row only if the client's end of the connection is on the server's machine.
-const PLACE: &str = "SELECT setting, extract(epoch FROM pg_postmaster_start_time()), host(inet_server_addr()), current_setting('port')
-    FROM pg_settings
-    WHERE name = 'data_directory' AND coalesce(inet_server_addr() = inet_client_addr() OR inet_server_addr() << '127.0.0.0/8', true)";
-
 #[derive(Default)]
 pub struct Facts {
     pub release: String,
@@ -38,7 +31,7 @@ pub struct Facts {
     /// A witness has no data, so its configuration may differ.
     pub is_witness: bool,
     pub archiving: Archiving,
-    /// Known only on the server's machine, because SQL does not tell it.
+    pub backups: Backups,
     pub disk: Option<Disk>,
     pub clock: Clock,
     pub slots: Vec<Slot>,
@@ -62,29 +55,6 @@ impl Archiving {
             Archiving::On => "on",
             Archiving::Failing => "failing",
         }
-    }
-}
-
-/// In bytes.
-#[derive(Clone, Copy)]
-pub struct Disk {
-    pub free: u64,
-    pub size: u64,
-}
-
-impl Disk {
-    pub fn percent_free(self) -> u64 {
-        self.free / (self.size / 100).max(1)
-    }
-}
-
-impl fmt::Display for Disk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.free >> 20 {
-            megabytes @ ..10_240 => write!(f, "{megabytes} MB")?,
-            megabytes => write!(f, "{} GB", megabytes >> 10)?,
-        }
-        write!(f, " ({} %)", self.percent_free())
     }
 }
 
@@ -138,7 +108,8 @@ impl Facts {
                 (true, false) => Archiving::On,
                 (true, true) => Archiving::Failing,
             },
-            disk: local_data(server)?.and_then(|data| fuller_disk(&data)),
+            backups: Backups::ask(server)?,
+            disk: Disk::ask(server)?,
             clock: clock(server)?,
             slots: slots.collect(),
             unready_slots,
@@ -156,35 +127,4 @@ fn clock(server: &mut Connection) -> Result<Clock> {
         offset: time - before - error,
         error,
     })
-}
-
-/// The data directory, if the server runs on this machine. A proxy or a container can make another
-/// server seem near. So both ends must agree on the address, and the folder on the server's start.
-fn local_data(server: &mut Connection) -> Result<Option<PathBuf>> {
-    // The postmaster writes its file before it loads libraries, and notes its start after that.
-    const START_SECONDS: Range<f64> = 0.0..5.0;
-    let used = server.same_server();
-    let is_direct =
-        |place: &Row| place.get(2) == used.get("hostaddr") && place.get(3) == used.get("port");
-    Ok(server
-        .query_opt(PLACE)?
-        .filter(is_direct)
-        .and_then(|place| {
-            let data = PathBuf::from(place.text(0));
-            let running = std::fs::read_to_string(data.join("postmaster.pid")).ok()?;
-            let written: f64 = running.lines().nth(2)?.trim().parse().ok()?;
-            START_SECONDS
-                .contains(&(place.number::<f64>(1)? - written))
-                .then_some(data)
-        }))
-}
-
-/// The disk of the data or that of WAL.
-fn fuller_disk(data: &Path) -> Option<Disk> {
-    let disks = [data.to_owned(), data.join("pg_wal")].map(|folder| statvfs(&folder).ok());
-    let disks = disks.into_iter().flatten().map(|disk| Disk {
-        free: disk.blocks_available() * disk.fragment_size(),
-        size: disk.blocks() * disk.fragment_size(),
-    });
-    disks.min_by_key(|disk| disk.percent_free())
 }

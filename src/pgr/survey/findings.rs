@@ -75,6 +75,7 @@ impl Findings {
         if facts.archiving == Archiving::Failing {
             problems.push("fails to archive its WAL".into());
         }
+        problems.extend(facts.backups.problem(facts.clock.time));
         if let Some(disk) = facts.disk
             && disk.percent_free() < FREE_PERCENT_MIN
             && disk.free < FREE_BYTES_MIN
@@ -181,7 +182,8 @@ fn difference(what: &str, camps: &[(&String, Vec<String>)], shows_values: bool) 
 
 #[cfg(test)]
 mod tests {
-    use super::super::facts::{Clock, Disk, Slot};
+    use super::super::disk::Disk;
+    use super::super::facts::{Clock, Slot};
     use super::*;
 
     fn findings(all: [Facts; 2]) -> Findings {

@@ -1,11 +1,15 @@
 //! What each member knows only of itself: its configuration, its disk and its clock. The group does
 //! not pass these on, so `pgr` asks every member, and compares the answers.
 
+mod backups;
 mod configuration;
+mod disk;
 mod facts;
 mod findings;
 
+pub use backups::BackupState;
 pub use configuration::Configuration;
+pub use disk::Disk;
 pub use facts::{Archiving, Facts};
 pub use findings::Findings;
 
@@ -39,6 +43,7 @@ impl Survey {
             "release",
             "restart",
             "archiving",
+            "last backup",
             "free disk",
             "clock",
             "slots",
@@ -50,6 +55,7 @@ impl Survey {
                 facts.release.clone(),
                 if is_pending { "pending" } else { "no" }.into(),
                 facts.archiving.name().into(),
+                facts.backups.cell(facts.clock.time),
                 cell(facts.disk),
                 // Adding zero turns -0.0 into 0.0.
                 format!("{:+.1} s", (facts.clock.offset * 10.0).round() / 10.0 + 0.0),
@@ -62,7 +68,7 @@ impl Survey {
     }
 
     /// More fields for a member's object. They are null if it has not answered.
-    pub fn fields(&self, id: u16) -> [(&'static str, Json); 6] {
+    pub fn fields(&self, id: u16) -> [(&'static str, Json); 8] {
         let facts = self.0.get(&id).and_then(|facts| facts.as_ref().ok());
         let slots = |facts: &Facts| {
             Json::array(facts.slots.iter().map(|slot| {
@@ -78,6 +84,14 @@ impl Survey {
             ("release", Json::string(facts.map(|f| &*f.release))),
             ("pending_restart", Json::plain(facts.map(pending))),
             ("archiving", Json::string(facts.map(|f| f.archiving.name()))),
+            (
+                "backups",
+                Json::string(facts.and_then(|f| f.backups.state.name())),
+            ),
+            (
+                "last_backup_timestamp",
+                Json::plain(facts.and_then(|f| f.backups.last)),
+            ),
             (
                 "free_disk_bytes",
                 Json::plain(facts.and_then(|f| f.disk).map(|disk| disk.free)),
