@@ -27,6 +27,11 @@ storage:
 resources: {}
 nodeSelector: {}
 tolerations: []
+affinity: {}
+priorityClassName: ""
+podAnnotations: {}
+# More containers for each member's pod, such as a pooler or an exporter.
+sidecars: []
 # ScheduleAnyway or DoNotSchedule: what happens if pods can't be spread evenly.
 spread:
   zones: ScheduleAnyway
@@ -34,6 +39,7 @@ spread:
 
 service:
   type: ClusterIP
+  annotations: {}
 metrics:
   # Needs the Prometheus operator. Pods have the annotations prometheus.io/* in any case.
   podMonitor: false

@@ -50,6 +50,23 @@ from_page() { # heading
 		grep -E '^(kubectl|helm) ')"
 }
 step "the manual's commands install it" logged from_page Install
+cat >"$work/extras.yaml" <<'YAML'
+affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: rack}]}}
+priorityClassName: high
+podAnnotations: {example.com/port: 9187}
+sidecars: [{name: exporter, image: exporter}]
+service: {annotations: {example.com/internal: true}}
+YAML
+with_extras() {
+	local pod=.spec.template
+	control helm template more deploy/chart --set image=x,secretName=x -f "$work/extras.yaml" \
+		-s templates/members.yaml -s templates/services.yaml |
+		control kubectl create --dry-run=server -f - -o "jsonpath={$pod.spec.affinity..topologyKey}\
+{$pod.spec.priorityClassName}{$pod.spec.containers[*].name}\
+{$pod.metadata.annotations.example\\.com/port}{.metadata.annotations.example\\.com/internal}"
+}
+step "pods and the Service take the operator's additions" \
+	gives 'rackhighmember exporter9187true' with_extras
 certificate() {
 	openssl req -x509 -nodes -newkey rsa:2048 -subj '/CN=*.db-members.default.svc' \
 		-keyout "$work/tls.key" -out "$homes/tls.crt" &&

@@ -6,9 +6,18 @@ metadata:
     prometheus.io/scrape: "true"
     prometheus.io/port: "8008"
     prometheus.io/path: /metrics
+    {{- range $name, $value := .Values.podAnnotations }}
+    {{ quote $name }}: {{ quote $value }}
+    {{- end }}
 spec:
   {{- include "postgres-r.pod" . | nindent 2 }}
   terminationGracePeriodSeconds: 300
+  {{- with .Values.affinity }}
+  affinity: {{ toJson . }}
+  {{- end }}
+  {{- with .Values.priorityClassName }}
+  priorityClassName: {{ quote . }}
+  {{- end }}
   topologySpreadConstraints:
     - topologyKey: topology.kubernetes.io/zone
       maxSkew: 1
@@ -77,6 +86,9 @@ spec:
         {{- range .Values.extraVolumeMounts }}
         - {{ toJson . }}
         {{- end }}
+    {{- range .Values.sidecars }}
+    - {{ toJson . }}
+    {{- end }}
   volumes:
     {{- include "postgres-r.secret" . | nindent 4 }}
     - {name: init, configMap: {name: {{ .Release.Name }}-init}}

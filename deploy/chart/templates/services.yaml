@@ -3,6 +3,12 @@ kind: Service
 metadata:
   name: {{ .Release.Name | quote }}
   labels: {{- include "postgres-r.labels" . | nindent 4 }}
+  {{- with .Values.service.annotations }}
+  annotations:
+    {{- range $name, $value := . }}
+    {{ quote $name }}: {{ quote $value }}
+    {{- end }}
+  {{- end }}
 spec:
   type: {{ .Values.service.type }}
   selector: {{- include "postgres-r.labels" . | nindent 4 }}
