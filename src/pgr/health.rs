@@ -9,7 +9,9 @@ use super::target::Target;
 use super::{metrics, page};
 use local_group::libpq::{self, Connection};
 use local_group::{LocalGroupError, Result};
+use pgr_core::datadir::resync_files;
 use std::net::TcpListener;
+use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -32,9 +34,6 @@ const IS_READ_ONLY: &str = "(SELECT bool_and(coalesce(
     FROM (SELECT oid FROM pg_database
           WHERE datname = g.database OR oid IN (SELECT objid FROM pg_shdepend WHERE (refclassid, deptype) = ('pg_database'::regclass, 'g'))
           ORDER BY datname IN ('postgres', 'template1'), datname <> g.database FETCH FIRST ROW WITH TIES) d)";
-
-/// A server without a group has such a process only while it takes its first copy.
-const IS_COPYING: &str = "SELECT FROM pg_stat_activity WHERE backend_type = 'replication copy'";
 
 const PAGE: &str = "/status";
 const METRICS: &str = "/metrics";
@@ -83,6 +82,16 @@ fn unavailable(path: &str, why: &str) -> Response {
         PAGE => Response::html(503, page::of_error(why)),
         _ => Response::text(503, why),
     }
+}
+
+/// Whether a copy of another member's data is arriving. Only a role that may see files finds out.
+fn is_copying(server: &mut Connection) -> bool {
+    let folder = resync_files::folder(Path::new("."));
+    let sql = format!(
+        "SELECT isdir FROM pg_stat_file('{}', true)",
+        folder.display()
+    );
+    server.query_one(&sql).is_ok_and(|row| row.is_true(0))
 }
 
 /// The member that is asked. The connection is kept.
@@ -149,10 +158,8 @@ impl Member {
             return Ok(Some(metrics::of_newcomer()));
         }
         let session = self.client()?;
-        Ok(match metrics::collect(session)? {
-            None => (session.query_opt(IS_COPYING)?).map(|_| metrics::of_newcomer()),
-            all => all,
-        })
+        let all = metrics::collect(session)?;
+        Ok(all.or_else(|| is_copying(session).then(metrics::of_newcomer)))
     }
 
     fn page(&mut self) -> libpq::Result<Option<Response>> {

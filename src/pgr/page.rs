@@ -12,7 +12,7 @@ const HEAD: &str = r#"<!DOCTYPE html>
 :root { color-scheme: light dark; font-family: sans-serif }
 h2 { font-size: 1.1em; margin: 1.5em 0 .5em }
 table { border-collapse: collapse; display: block; overflow-x: auto }
-th, td { border-bottom: 1px solid gray; padding: .3em .8em; text-align: left; white-space: nowrap }
+th, td { border-bottom: 1px solid gray; padding: .3em .9em .3em 0; text-align: left; white-space: nowrap }
 li { color: light-dark(darkred, salmon); font-weight: bold }
 </style>
 "#;
