@@ -9,7 +9,9 @@ use super::target::Target;
 use super::{metrics, page};
 use local_group::libpq::{self, Connection};
 use local_group::{LocalGroupError, Result};
+use pgr_core::datadir::resync_files;
 use std::net::TcpListener;
+use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -34,6 +36,7 @@ const IS_READ_ONLY: &str = "(SELECT bool_and(coalesce(
           ORDER BY datname IN ('postgres', 'template1'), datname <> g.database FETCH FIRST ROW WITH TIES) d)";
 
 const PAGE: &str = "/status";
+const METRICS: &str = "/metrics";
 
 /// Answers HTTP requests on an address until the process ends.
 pub fn serve(address: &str, connection: &str) -> Result<()> {
@@ -55,14 +58,19 @@ pub fn answer(listener: &TcpListener, mut target: Target) -> ! {
         .with("connect_timeout", TIMEOUT.as_secs())
         .with("tcp_user_timeout", TIMEOUT.as_millis())
         .with_default("application_name", "pgr health");
-    // The page waits for other members. That must not delay a balancer's check.
-    let (pages, others) = (Member::spawn(target.clone()), Member::spawn(target));
+    // The page waits for other members, and the metrics for other databases. Neither must delay a
+    // balancer's check.
+    let [pages, metrics, others] = [(); 3].map(|()| Member::spawn(target.clone()));
     http::serve(listener, move |path| {
         if path == "/alive" {
             return Response::text(200, "alive");
         }
         let (reply, answer) = mpsc::channel();
-        let requests = if path == PAGE { &pages } else { &others };
+        let requests = match path {
+            PAGE => &pages,
+            METRICS => &metrics,
+            _ => &others,
+        };
         let sent = requests.try_send((path.to_owned(), reply)).ok();
         sent.and_then(|()| answer.recv_timeout(ANSWER_TIMEOUT).ok())
             .unwrap_or_else(|| unavailable(path, "the server does not answer"))
@@ -74,6 +82,16 @@ fn unavailable(path: &str, why: &str) -> Response {
         PAGE => Response::html(503, page::of_error(why)),
         _ => Response::text(503, why),
     }
+}
+
+/// Whether a copy of another member's data is arriving. Only a role that may see files finds out.
+fn is_copying(server: &mut Connection) -> bool {
+    let folder = resync_files::folder(Path::new("."));
+    let sql = format!(
+        "SELECT isdir FROM pg_stat_file('{}', true)",
+        folder.display()
+    );
+    server.query_one(&sql).is_ok_and(|row| row.is_true(0))
 }
 
 /// The member that is asked. The connection is kept.
@@ -125,13 +143,23 @@ impl Member {
             "/in-step" => self.is(&format!(
                 "state = 'online' AND last_ordered_gid - last_committed_gid <= {IN_STEP_MAX}"
             ))?,
-            "/metrics" => metrics::collect(self.client()?)?.map(|text| Response::text(200, &text)),
+            METRICS => self.metrics()?.map(|text| Response::text(200, &text)),
             PAGE => self.page()?,
             _ => Some(Response::text(
                 404,
                 "/writable, /readable, /in-step, /alive, /metrics, /status",
             )),
         })
+    }
+
+    /// A server that joins is not down, however long its copy takes.
+    fn metrics(&mut self) -> libpq::Result<Option<String>> {
+        if self.target.awaits_data() {
+            return Ok(Some(metrics::of_newcomer()));
+        }
+        let session = self.client()?;
+        let all = metrics::collect(session)?;
+        Ok(all.or_else(|| is_copying(session).then(metrics::of_newcomer)))
     }
 
     fn page(&mut self) -> libpq::Result<Option<Response>> {
