@@ -63,6 +63,7 @@ fn describe(server: &mut Connection, _: &Report) -> Answer<String> {
         let lines = lines.unwrap_or_else(|e| vec![format!("error: {e}")]);
         text.extend(lines.into_iter().map(|line| line + "\n"));
     };
+    server.hide_other_members().map_err(|e| e.to_string())?;
     for (heading, source) in SECTIONS {
         let sql = format!("SELECT to_jsonb(r) - 'failure' FROM {source} r");
         section(heading, texts(server, &sql));

@@ -164,7 +164,9 @@ fn set(session: &mut Connection, value: &str) -> Answer<()> {
 /// Waits for those that are open now. A pool may begin new ones for ever.
 fn await_transactions(target: &Target, timeout: Duration) -> Answer<()> {
     let open = |session: &mut Connection| {
-        let rows = session.query(TRANSACTIONS).map_err(|e| e.to_string())?;
+        let rows = (session.hide_other_members())
+            .and_then(|()| session.query(TRANSACTIONS))
+            .map_err(|e| e.to_string())?;
         Ok(Vec::from_iter(
             rows.iter().map(|row| row.text(0).to_owned()),
         ))

@@ -53,6 +53,12 @@ pub fn begin<T>(
     change()
 }
 
+/// Runs a step that must not overlap with the undoing. A signal meanwhile waits for it.
+pub fn hold<T>(step: impl FnOnce() -> T) -> T {
+    let _pending = pending();
+    step()
+}
+
 /// Lets the change stay at a signal.
 pub fn settle() {
     *pending() = None;

@@ -112,9 +112,8 @@ fn take_turn(id: u16, member: &Target, flags: &Restart) -> Result<()> {
     let [grace, timeout] = [flags.grace, flags.timeout].map(Duration::from_secs);
     let force = flags.force;
     drain::drain(member, grace, timeout.min(DRAIN_TIMEOUT), force)?;
-    let outcome = wait::until(member, Duration::ZERO, move |session| {
-        request(session, id, force)
-    })
+    let ask = move |session: &mut Connection| request(session, id, force);
+    let outcome = interrupt::hold(|| wait::until(member, Duration::ZERO, ask))
     .map_err(during("asking for the restart"))
     .and_then(|before| {
         let is_back = move |session: &mut Connection| {

@@ -4,7 +4,8 @@
 use local_group::libpq::{Connection, Result};
 
 /// Any role can choose its `application_name`, so only a superuser's counts.
-const TOLD: &str = r"SELECT current_setting('pgr.backups', true) = 'on', s[1], nullif(s[2], '0'), s[3]
+const TOLD: &str = r"SELECT current_setting('pgr.backups', true) = 'on', s[1], nullif(s[2], '0'), s[3],
+        now() > pg_postmaster_start_time() + '10 min'
     FROM (SELECT) one LEFT JOIN (
         SELECT regexp_match(application_name, '^pgr backups: (\w+) last=(\d+) every=(\d+)$') s
         FROM pg_stat_activity a JOIN pg_roles r ON r.oid = a.usesysid
@@ -52,13 +53,16 @@ pub struct Backups {
 impl Backups {
     pub fn ask(server: &mut Connection) -> Result<Backups> {
         use BackupState::{Failing, Running, Unknown, Waiting};
+        server.hide_other_members()?;
         let row = server.query_one(TOLD)?;
         if !row.is_true(0) {
             return Ok(Backups::default());
         }
         let mut states = [BackupState::Ok, Running, Waiting, Failing].into_iter();
+        // A scheduler that has not connected for so long can't, and takes no backups.
+        let silent = if row.is_true(4) { Failing } else { Unknown };
         Ok(Backups {
-            state: (states.find(|state| state.name() == row.get(1))).unwrap_or(Unknown),
+            state: (states.find(|state| state.name() == row.get(1))).unwrap_or(silent),
             last: row.number(2),
             interval: row.number(3),
         })

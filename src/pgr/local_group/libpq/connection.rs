@@ -133,6 +133,15 @@ impl Connection {
         self.query(sql).map(drop)
     }
 
+    /// Has `pg_stat_activity` show only this server from now on, as it does in releases that lack
+    /// the setting.
+    pub fn hide_other_members(&mut self) -> Result<()> {
+        self.execute(
+            "SELECT set_config('replication_activity', 'member', false)
+             WHERE current_setting('replication_activity', true) IS NOT NULL",
+        )
+    }
+
     /// Runs statements, and returns the rows of the last one.
     pub fn query(&mut self, sql: &str) -> Result<Vec<Row>> {
         let answer = self.send(sql)?;
