@@ -76,7 +76,14 @@ pub fn run(action: Action) -> Result<()> {
             server,
         } => set(server, &name, &value)?,
         Action::Reset { name, server } => {
-            alter(server, &format!("RESET {}", parameter(&name)))?;
+            let mut session = alter(server, &format!("RESET {}", parameter(&name)))?;
+            let pending = format!(
+                "SELECT FROM pg_settings WHERE lower(name) = lower({}) AND pending_restart",
+                literal(&name)
+            );
+            if session.query(&pending).is_ok_and(|rows| !rows.is_empty()) {
+                print_restart(&name);
+            }
         }
         Action::Hba(rules) => set(rules.server, "pg_hba", &read(&rules.file)?)?,
         Action::Ident(rules) => set(rules.server, "pg_ident", &read(&rules.file)?)?,
@@ -121,12 +128,16 @@ fn set(server: OneServer, name: &str, value: &str) -> Result<()> {
     // The change is made. A role that may set a parameter need not be allowed to read the view.
     let all = settings(session).unwrap_or_default();
     match find(&all, name).map(|row| row.text(2)) {
-        Some("pending restart") => println!("{name} needs a restart: run `pgr restart --pending`"),
+        Some("pending restart") => print_restart(name),
         Some("overridden") => println!("this member has its own value of {name}, which wins"),
         Some("not applied") => println!("this member has not applied {name}: see `pgr status`"),
         _ => {}
     }
     Ok(())
+}
+
+fn print_restart(name: &str) {
+    println!("{name} needs a restart: run `pgr restart --pending`");
 }
 
 /// Splits a list as the server does in a configuration file. It `folds` names outside of double

@@ -114,16 +114,17 @@ fn take_turn(id: u16, member: &Target, flags: &Restart) -> Result<()> {
     drain::drain(member, grace, timeout.min(DRAIN_TIMEOUT), force)?;
     let ask = move |session: &mut Connection| request(session, id, force);
     let outcome = interrupt::hold(|| wait::until(member, Duration::ZERO, ask))
-    .map_err(during("asking for the restart"))
-    .and_then(|before| {
-        let is_back = move |session: &mut Connection| {
-            if started(session)? == before {
-                return Err("its server has not stopped".into());
-            }
-            wait::online(session)
-        };
-        wait::until(member, timeout, is_back).map_err(during("waiting until it is online again"))
-    });
+        .map_err(during("asking for the restart"))
+        .and_then(|before| {
+            let is_back = move |session: &mut Connection| {
+                if started(session)? == before {
+                    return Err("its server has not stopped".into());
+                }
+                wait::online(session)
+            };
+            wait::until(member, timeout, is_back)
+                .map_err(during("waiting until it is online again"))
+        });
     if outcome.is_err() {
         // If its server still runs, that should take clients again.
         let _ = interrupt::undo();

@@ -20,6 +20,7 @@ use pgr_core::datadir::configuration::{Change, File, fits_file, is_own, line_wit
 use pgr_core::mode::Release;
 use pgr_core::writeset::key::KEY_CHECK_FROM_LOCK;
 use std::ffi::CStr;
+use std::path::Path;
 
 /// Largest value, and largest text of rules.
 const VALUE_BYTES_MAX: usize = 1 << 20;
@@ -42,6 +43,7 @@ pub fn alter(name: Option<&CStr>, value: Option<&CStr>) -> Result<()> {
             content: Vec::new(),
         },
     };
+    check_validators(&change)?;
     captured::announce()?;
     let (flags, keys) = (FLAG_SCHEMA | FLAG_AWAITED, [key()?]);
     send_and_await("pg_replication_settings", || {
@@ -106,6 +108,37 @@ fn parameter(written: &CStr, value: Option<&CStr>) -> Result<Change> {
     }
     let value = value.map(|value| value.to_bytes().to_vec());
     Ok(Change::Set { name, value })
+}
+
+/// A server can't load a rule for OAuth without a validator, and then does not start. This member's
+/// own value of the parameter says nothing about the others.
+fn check_validators(change: &Change) -> Result<()> {
+    const PARAMETER: &str = "oauth_validator_libraries";
+    let data_dir = Path::new(shmem::DATA_DIR);
+    let unreadable = |error| {
+        let message = format!("could not read the configuration of the replication group: {error}");
+        PgError::new("58030", message)
+    };
+    let (changed, content) = change.clone().result(data_dir).map_err(unreadable)?;
+    let has_line = |file: File, is_it: fn(&str) -> bool| -> Result<bool> {
+        let text = match file == changed {
+            true => content.clone(),
+            false => file.read(data_dir).map_err(unreadable)?,
+        };
+        Ok(String::from_utf8_lossy(&text).lines().any(is_it))
+    };
+    let uses_oauth = |line: &str| {
+        let fields = line.split_whitespace().take_while(|f| !f.starts_with('#'));
+        // The first three name the connection, the database and the role.
+        fields.skip(3).any(|field| field == "oauth")
+    };
+    if has_line(File::Hba, uses_oauth)? && !has_line(File::Settings, |l| l.starts_with(PARAMETER))?
+    {
+        let message = format!("the group's rules for OAuth need the group's \"{PARAMETER}\"");
+        return Err(PgError::new("22023", message)
+            .hint("Set that parameter FOR GROUP before such rules, and keep it as long as them."));
+    }
+    Ok(())
 }
 
 /// PostgreSQL takes any list. But with a missing library, no member would start or take a session.

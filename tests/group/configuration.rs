@@ -503,3 +503,25 @@ fn a_wiped_machine_returns_with_the_rules_and_the_parameters_of_the_manual() {
     machines.run(2, &recipe("configuration: After a lock-out"));
     machines.run(3, as_intern);
 }
+
+#[test]
+fn rules_for_oauth_keep_their_validator() {
+    let group = support::group("configuration-oauth", 1, "");
+    let rules = "host all postgres all trust\nhost all all all oauth issuer=\"https://a\" scope=s";
+    for (change, wanted) in [
+        ("SET oauth_validator_libraries = v", None),
+        (&format!("SET pg_hba = '{rules}'"), None),
+        ("RESET oauth_validator_libraries", Some("22023")),
+        ("RESET ALL", Some("22023")),
+        ("RESET pg_hba", None),
+        ("RESET ALL", None),
+    ] {
+        let sql = format!("ALTER SYSTEM {change} FOR GROUP");
+        let error = group.client(1).batch_execute(&sql).err();
+        let code = error
+            .as_ref()
+            .and_then(|e| e.code())
+            .map(|code| code.code());
+        assert_eq!(code, wanted, "{sql}: {error:?}");
+    }
+}

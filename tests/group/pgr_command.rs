@@ -156,6 +156,15 @@ fn a_member_is_found_by_its_data_directory_and_starts_drained() {
 }
 
 #[test]
+fn a_drain_waits_for_no_transaction_of_another_member() {
+    let group = group("pgr-drain", 3, "");
+    let mut open = group.client(1);
+    open.batch_execute("BEGIN; SELECT").expect("a transaction");
+    let (succeeded, text) = pgr(&group, &["drain", "-D", "m2", "--grace", "0"], &[]);
+    assert!(succeeded && !text.contains("end transactions"), "{text}");
+}
+
+#[test]
 fn status_and_report_tell_how_the_members_differ() {
     let init =
         "CREATE TABLE t (v text); INSERT INTO t VALUES ('private row'); CREATE ROLE guest LOGIN";
