@@ -126,7 +126,8 @@ rules! {
     has_senior_singletons: EDITION_0_5, has_group_locks;
     /// A session that keeps asking for locks or values borrows their tables and sequences.
     lends_tables: EDITION_0_5, has_group_locks;
-    /// A member reports its locks to a new home in several frames, so it may have more than fit one.
+    /// A member reports its locks to a new home in several frames, so it may have more than fit
+    /// one.
     reports_in_parts: EDITION_0_5;
     /// ALTER SYSTEM UPDATE REPLICATION has no newer defaults to give.
     is_current: CURRENT_EDITION;

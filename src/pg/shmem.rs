@@ -56,8 +56,8 @@ pub struct Server {
     pub is_sealed: AtomicU32,
     /// State of `process::lost_xids`. Set in recovery, then moved by compare-and-swap.
     pub lost_xids: AtomicU32,
-    /// The LSNs of messages outside of transactions, and of those within. Each kind has a ring of its
-    /// own, so that many messages displace no LSN of another kind. Used under the state lock.
+    /// The LSNs of messages outside of transactions, and of those within. Each kind has a ring of
+    /// its own, so that many messages displace no LSN of another kind. Used under the state lock.
     pub message_lsns: [Readings; 2],
     /// Written by helpers; see `process::singleton`.
     pub takeovers: Takeovers,

@@ -6,8 +6,8 @@
 //! does (`launchers.rs`). Until they have ended, they can't commit (`worker/singleton.rs`).
 //!
 //! A scheduler often leaves its jobs to other processes: to background workers that it starts, or
-//! to sessions that it opens. These *followers* end with its turn, too. A follower on another member
-//! ends when that member applies the successor's takeover.
+//! to sessions that it opens. These *followers* end with its turn, too. A follower on another
+//! member ends when that member applies the successor's takeover.
 
 use super::channel::{self, slot};
 use super::wait::{self, Topic, Wait};
@@ -50,8 +50,8 @@ struct Takeover {
 }
 
 impl Takeover {
-    /// Has this process ended by the next takeover of another member. Either the helper that applies
-    /// that sees the mark, or [`Takeover::is_over`] is true after this call.
+    /// Has this process ended by the next takeover of another member. Either the helper that
+    /// applies that sees the mark, or [`Takeover::is_over`] is true after this call.
     fn mark(self) {
         let mark = &slot().takeover;
         mark.gid.store(self.gid.0, SeqCst);

@@ -10,8 +10,8 @@ const RESEND_TICKS: u32 = 3;
 const RESEND_TICKS_MAX: u32 = 24;
 /// A frame takes no further message once it has so many locks.
 const FRAME_LOCKS: usize = 16 << 10;
-/// No further message is sent while so many locks are sent and not acknowledged. So the release of a
-/// large transaction neither fills the connection nor makes one turn long.
+/// No further message is sent while so many locks are sent and not acknowledged. So the release of
+/// a large transaction neither fills the connection nor makes one turn long.
 const WINDOW_LOCKS: usize = 4 * FRAME_LOCKS;
 
 /// A message, or a part of its locks.

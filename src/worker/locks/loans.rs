@@ -16,7 +16,8 @@ pub fn is_on() -> bool {
 }
 
 /// Called before a question for a lock, or for a value of a sequence, that costs a round trip or
-/// waits for the end of a loan. Counts the trip, and asks for loans if the session has made enough of them.
+/// waits for the end of a loan. Counts the trip, and asks for loans if the session has made enough
+/// of them.
 pub fn before_question(space: Space, is_sequence: bool) {
     before_trip(1, [(space, is_sequence)].into_iter());
 }
