@@ -24,6 +24,7 @@ use std::path::Path;
 
 /// Largest value, and largest text of rules.
 const VALUE_BYTES_MAX: usize = 1 << 20;
+const VALIDATORS: &str = "oauth_validator_libraries";
 /// OID of `pg_parameter_acl`.
 const PARAMETERS: u32 = 6243;
 
@@ -110,35 +111,44 @@ fn parameter(written: &CStr, value: Option<&CStr>) -> Result<Change> {
     Ok(Change::Set { name, value })
 }
 
-/// A server can't load a rule for OAuth without a validator, and then does not start. This member's
-/// own value of the parameter says nothing about the others.
+/// A server can't load a rule for OAuth without a fitting validator, and then does not start. So
+/// such rules are checked against the group's value, which must then stay as it is.
 fn check_validators(change: &Change) -> Result<()> {
-    const PARAMETER: &str = "oauth_validator_libraries";
     let data_dir = Path::new(shmem::DATA_DIR);
     let unreadable = |error| {
         let message = format!("could not read the configuration of the replication group: {error}");
         PgError::new("58030", message)
     };
-    let (changed, content) = change.clone().result(data_dir).map_err(unreadable)?;
-    let has_line = |file: File, is_it: fn(&str) -> bool| -> Result<bool> {
-        let text = match file == changed {
-            true => content.clone(),
-            false => file.read(data_dir).map_err(unreadable)?,
-        };
-        Ok(String::from_utf8_lossy(&text).lines().any(is_it))
+    let (file, new) = change.clone().result(data_dir).map_err(unreadable)?;
+    let old = |file: File| file.read(data_dir).map_err(unreadable);
+    let is_unfit = match file {
+        File::Hba => uses_oauth(&new) && validators(&old(File::Settings)?).is_none(),
+        File::Settings => {
+            uses_oauth(&old(File::Hba)?) && validators(&new) != validators(&old(file)?)
+        }
+        File::Ident => false,
     };
-    let uses_oauth = |line: &str| {
+    if is_unfit {
+        let message = format!("the group's rules for OAuth need the group's \"{VALIDATORS}\"");
+        return Err(PgError::new("22023", message).hint(
+            "Set that parameter FOR GROUP before such rules, and change it only without them.",
+        ));
+    }
+    Ok(())
+}
+
+fn uses_oauth(rules: &[u8]) -> bool {
+    String::from_utf8_lossy(rules).lines().any(|line| {
         let fields = line.split_whitespace().take_while(|f| !f.starts_with('#'));
         // The first three name the connection, the database and the role.
         fields.skip(3).any(|field| field == "oauth")
-    };
-    if has_line(File::Hba, uses_oauth)? && !has_line(File::Settings, |l| l.starts_with(PARAMETER))?
-    {
-        let message = format!("the group's rules for OAuth need the group's \"{PARAMETER}\"");
-        return Err(PgError::new("22023", message)
-            .hint("Set that parameter FOR GROUP before such rules, and keep it as long as them."));
-    }
-    Ok(())
+    })
+}
+
+/// The line of these settings that names the validators.
+fn validators(settings: &[u8]) -> Option<&[u8]> {
+    let mut lines = settings.split(|byte| *byte == b'\n');
+    lines.find(|line| line.starts_with(VALIDATORS.as_bytes()))
 }
 
 /// PostgreSQL takes any list. But with a missing library, no member would start or take a session.

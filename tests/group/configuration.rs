@@ -512,6 +512,8 @@ fn rules_for_oauth_keep_their_validator() {
         ("SET oauth_validator_libraries = v", None),
         (&format!("SET pg_hba = '{rules}'"), None),
         ("RESET oauth_validator_libraries", Some("22023")),
+        ("SET oauth_validator_libraries = v, w", Some("22023")),
+        ("SET work_mem = '5MB'", None),
         ("RESET ALL", Some("22023")),
         ("RESET pg_hba", None),
         ("RESET ALL", None),
