@@ -154,6 +154,7 @@ step "a target that can't be reached is refused" out_of_reach
 # The client goes on until its table is gone.
 mistake() {
 	writes_on && cp "$homes/d/acknowledged" "$work/before" &&
+		gives 1min ask b 'SHOW archive_timeout' &&
 		moment=$(ask b "SET timezone = 'Asia/Kolkata'; SELECT now()" | tail -n 1) &&
 		logged ask c 'INSERT INTO orders VALUES (103)' && writes_on && end_writes &&
 		each nothing_lost b c && never_met_empty && logged ask b 'DROP TABLE items'

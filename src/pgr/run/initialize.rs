@@ -145,11 +145,7 @@ impl Recipe {
             "local all,replication all     peer map=pgr\nhost  all,replication all all {method}\n"
         );
         fs::write(data.join("pg_hba.conf"), rules)?;
-        let account = User::from_uid(geteuid())?
-            .ok_or(io::ErrorKind::NotFound)?
-            .name;
-        let map = format!("pgr {} all\npgr root all\n", identifier(&account));
-        fs::write(data.join("pg_ident.conf"), map)
+        fs::write(data.join("pg_ident.conf"), own_map()? + "pgr root all\n")
     }
 
     fn run_scripts(&self, scripts: &[PathBuf], data: &Data, target: &Target) -> Result<()> {
@@ -199,4 +195,24 @@ pub fn finish(data: &Data) -> Result<()> {
             .arg(&data.path),
     )?;
     data.unmark(UNFINISHED)
+}
+
+/// The line of `pg_ident.conf` that lets this account in through the socket.
+fn own_map() -> io::Result<String> {
+    let account = User::from_uid(geteuid())?.ok_or(io::ErrorKind::NotFound)?;
+    Ok(format!("pgr {} all\n", identifier(&account.name)))
+}
+
+/// Adds that line to restored data, which may be of a machine with another account.
+pub fn admit_account(data: &Path) -> io::Result<()> {
+    let (path, line) = (data.join("pg_ident.conf"), own_map()?);
+    let maps = fs::read(&path).unwrap_or_default();
+    let has = |wanted: &str| {
+        maps.split_inclusive(|b| *b == b'\n')
+            .any(|l| l == wanted.as_bytes())
+    };
+    match has("pgr root all\n") && !has(&line) {
+        true => fs::write(&path, [line.as_bytes(), &maps].concat()),
+        false => Ok(()),
+    }
 }

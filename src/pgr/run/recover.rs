@@ -7,7 +7,7 @@
 use super::backup::{Plan, Restore, Source};
 use super::children::is_stopping;
 use super::data::{Data, FORMING, STAGE};
-use super::initialize::finish;
+use super::initialize::{admit_account, finish};
 use super::log::say;
 use super::options::Options;
 use super::server::{Purpose, Server};
@@ -67,6 +67,7 @@ impl Recovery<'_> {
         let mut options = self.options.clone();
         options.data = self.stage()?;
         options.server.extend(way.fetch(&options.data, self.wal)?);
+        admit_account(&options.data).map_err(during("changing pg_ident.conf"))?;
         let target = Target::new(Some(options.data.clone()), None)?;
         let server = Server::start(&options, self.watch, &target, Purpose::Setup)?;
         server.until_gone(&options.data.join("recovery.signal"))?;

@@ -117,8 +117,12 @@ impl Server {
                         ));
                     }
                 }
-                let timeout = setting(options, "archive_timeout")?;
-                command.args(backup::server_arguments(&plan.repository, &timeout)?);
+                if let Err(error) = backup::set_default_timeout(&options.data) {
+                    say(&format!(
+                        "warning: set archive_timeout yourself; postgresql.conf: {error}"
+                    ));
+                }
+                command.args(backup::server_arguments(&plan.repository)?);
             } else if options.restore().is_some() {
                 // The restored configuration may name an archive of the original.
                 command.arg("--archive_mode=off");

@@ -38,8 +38,30 @@ pub fn push(place: BackupPlace, file: &Path) -> Result<()> {
     Err(during(&format!("starting {PROGRAM}"))(error))
 }
 
-/// Arguments for a server that archives. `timeout` is its configured `archive_timeout`.
-pub fn server_arguments(repository: &Repository, timeout: &str) -> Result<Vec<String>> {
+/// Bounds what the loss of all machines costs. As the first line of `postgresql.conf`, it gives way
+/// to any other value of the member or of the group.
+pub fn set_default_timeout(data: &Path) -> std::io::Result<()> {
+    const LINE: &[u8] = b"archive_timeout = 60\t# the default with backups by pgr run\n";
+    let (path, new) = (
+        data.join("postgresql.conf"),
+        data.join("postgresql.conf.new"),
+    );
+    let old = std::fs::read(&path)?;
+    if old.starts_with(LINE) {
+        return Ok(());
+    }
+    let metadata = std::fs::symlink_metadata(&path)?;
+    if metadata.is_symlink() {
+        return Err(std::io::Error::other("it is a link, and stays as it is"));
+    }
+    std::fs::write(&new, [LINE, &old].concat())?;
+    std::fs::set_permissions(&new, metadata.permissions())?;
+    std::fs::File::open(&new)?.sync_all()?;
+    std::fs::rename(new, path)
+}
+
+/// Arguments for a server that archives.
+pub fn server_arguments(repository: &Repository) -> Result<Vec<String>> {
     let mut words = vec![
         programs()?.join("pgr").display().to_string(),
         COMMAND.into(),
@@ -47,14 +69,12 @@ pub fn server_arguments(repository: &Repository, timeout: &str) -> Result<Vec<St
     for (flag, path) in [("dir", &repository.folder), ("config", &repository.config)] {
         words.extend((path.iter()).map(|path| format!("--backup-{flag}={}", path.display())));
     }
-    let mut all = vec![
+    Ok(vec![
         IS_ON.into(),
         "--archive_mode=on".into(),
         "--archive_library=".into(),
         format!("--archive_command={} %p", shell_command(&words)?),
-    ];
-    all.extend((timeout == "0").then(|| "--archive_timeout=60".into()));
-    Ok(all)
+    ])
 }
 
 /// The words as a command in a setting, where `%` begins a placeholder.

@@ -14,7 +14,7 @@ mod restore;
 mod schedule;
 mod stanza;
 
-pub use archive::{push, server_arguments};
+pub use archive::{push, server_arguments, set_default_timeout};
 pub use plan::{Plan, Source};
 pub use restore::Restore;
 pub use schedule::{check_name, spawn};
