@@ -59,7 +59,7 @@ pub enum Command {
     },
     /// Show or change the parameters and the rules of access of all members
     #[command(subcommand)]
-    Config(crate::config::Action),
+    Config(ConfigAction),
     /// Drain and restart all members in turn; they must run under `pgr run`
     Restart(Restart),
     /// Create a group: member I listens on 127.0.0.1, port PORT+I-1, superuser postgres
@@ -254,6 +254,45 @@ pub struct Member {
     pub dir: Dir,
     /// Number of the member, from 1
     pub member: usize,
+}
+
+#[derive(clap::Subcommand)]
+pub enum ConfigAction {
+    /// List the group's parameters and rules, with their status on one member
+    Show(OneServer),
+    /// Print the group's value of a parameter, of pg_hba or of pg_ident; exit 1 if it has none
+    Get {
+        name: String,
+        #[command(flatten)]
+        server: OneServer,
+    },
+    /// Set a parameter on all members
+    Set {
+        name: String,
+        /// As in postgresql.conf, without the quotes around it
+        #[arg(allow_hyphen_values = true)]
+        value: String,
+        #[command(flatten)]
+        server: OneServer,
+    },
+    /// Remove the group's value of a parameter, of pg_hba or of pg_ident
+    Reset {
+        name: String,
+        #[command(flatten)]
+        server: OneServer,
+    },
+    /// Replace the group's rules of pg_hba.conf
+    Hba(Rules),
+    /// Replace the group's maps of pg_ident.conf
+    Ident(Rules),
+}
+
+#[derive(clap::Args)]
+pub struct Rules {
+    /// File with all lines, or - for standard input
+    pub file: PathBuf,
+    #[command(flatten)]
+    pub server: OneServer,
 }
 
 #[derive(clap::Args)]

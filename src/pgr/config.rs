@@ -1,6 +1,6 @@
 //! `pgr config`: ALTER SYSTEM ... FOR GROUP, and the view `pg_replication_settings`.
 
-use crate::arguments::OneServer;
+use crate::arguments::{ConfigAction, OneServer};
 use crate::connect::{NO_GROUP, identifier, literal};
 use crate::environment::{self, wrong};
 use crate::members::Entry;
@@ -10,7 +10,7 @@ use crate::target::Target;
 use local_group::Result;
 use local_group::libpq::{Connection, Row};
 use pgr_core::datadir::configuration::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// ALTER SYSTEM takes each element of these as a value of its own. No catalog tells them, so
 /// `pg_dump` has such a list, too.
@@ -23,59 +23,20 @@ const QUOTED_LISTS: [&str; 6] = [
     "temp_tablespaces",
 ];
 
-#[derive(clap::Subcommand)]
-pub enum Action {
-    /// List the group's parameters and rules, with their status on one member
-    Show(OneServer),
-    /// Print the group's value of a parameter, of pg_hba or of pg_ident; exit 1 if it has none
-    Get {
-        name: String,
-        #[command(flatten)]
-        server: OneServer,
-    },
-    /// Set a parameter on all members
-    Set {
-        name: String,
-        /// As in postgresql.conf, without the quotes around it
-        #[arg(allow_hyphen_values = true)]
-        value: String,
-        #[command(flatten)]
-        server: OneServer,
-    },
-    /// Remove the group's value of a parameter, of pg_hba or of pg_ident
-    Reset {
-        name: String,
-        #[command(flatten)]
-        server: OneServer,
-    },
-    /// Replace the group's rules of pg_hba.conf
-    Hba(Rules),
-    /// Replace the group's maps of pg_ident.conf
-    Ident(Rules),
-}
-
-#[derive(clap::Args)]
-pub struct Rules {
-    /// File with all lines, or - for standard input
-    file: PathBuf,
-    #[command(flatten)]
-    server: OneServer,
-}
-
-pub fn run(action: Action) -> Result<()> {
+pub fn run(action: ConfigAction) -> Result<()> {
     match action {
-        Action::Show(server) => show(&settings(open(server)?)?),
-        Action::Get { name, server } => {
+        ConfigAction::Show(server) => show(&settings(open(server)?)?),
+        ConfigAction::Get { name, server } => {
             let all = settings(open(server)?)?;
             let row = find(&all, &name).ok_or_else(|| wrong(&name, "the group has no value"))?;
             println!("{}", row.text(1).trim_end_matches('\n'));
         }
-        Action::Set {
+        ConfigAction::Set {
             name,
             value,
             server,
         } => set(server, &name, &value)?,
-        Action::Reset { name, server } => {
+        ConfigAction::Reset { name, server } => {
             let mut session = alter(server, &format!("RESET {}", parameter(&name)))?;
             let pending = format!(
                 "SELECT FROM pg_settings WHERE lower(name) = lower({}) AND pending_restart",
@@ -85,8 +46,8 @@ pub fn run(action: Action) -> Result<()> {
                 print_restart(&name);
             }
         }
-        Action::Hba(rules) => set(rules.server, "pg_hba", &read(&rules.file)?)?,
-        Action::Ident(rules) => set(rules.server, "pg_ident", &read(&rules.file)?)?,
+        ConfigAction::Hba(rules) => set(rules.server, "pg_hba", &read(&rules.file)?)?,
+        ConfigAction::Ident(rules) => set(rules.server, "pg_ident", &read(&rules.file)?)?,
     }
     Ok(())
 }
