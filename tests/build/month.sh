@@ -132,7 +132,9 @@ no_copy() { # expression, a change of the command for sed
 }
 end_copy() {
 	local pid
-	pid=$(head -n 1 "$homes/d/copy/postmaster.pid") && kill -INT "$pid" && wait "${job_of[d]}"
+	# The member is online a moment before the statement has ended that forms its group.
+	says d 'formed the group' &&
+		pid=$(head -n 1 "$homes/d/copy/postmaster.pid") && kill -INT "$pid" && wait "${job_of[d]}"
 }
 # Only a GID can name the first commit after the loss.
 dropped() {
