@@ -94,6 +94,16 @@ pub fn prepare_stop(target: &Target) -> Signal {
     }
 }
 
+/// The options of a server that is going to open a copy. The copy may have prepared transactions,
+/// and the group's `max_prepared_transactions` comes only with it.
+pub fn with_room_for_prepared(options: &Options) -> Result<Options> {
+    const NAME: &str = "max_prepared_transactions";
+    let room = setting(options, NAME)?.parse().unwrap_or(0).max(1000);
+    let mut options = options.clone();
+    options.server.push(format!("--{NAME}={room}"));
+    Ok(options)
+}
+
 impl Server {
     pub fn start(
         options: &Options,

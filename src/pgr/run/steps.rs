@@ -99,15 +99,8 @@ impl Machine {
                 )),
                 Err(why) => Err(format!("{WAITING_FOR_COPY}: {why}")),
             };
-            let set_up = || {
-                Server::start(options, &self.watch, &self.target, Purpose::Setup)?.until(has_copy)
-            };
-            match set_up() {
-                // The copy brings the group's settings. Its recovery may need one that only a new
-                // server reads, such as max_prepared_transactions.
-                Err(_) if !children::is_stopping() && group_file::exists(&data.path) => set_up()?,
-                done => done?,
-            }
+            let options = server::with_room_for_prepared(options)?;
+            Server::start(&options, &self.watch, &self.target, Purpose::Setup)?.until(has_copy)?;
             data.unmark(JOINING)?;
         }
         let network = self.configured()?.map(|gcs| gcs.network);
