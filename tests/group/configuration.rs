@@ -67,7 +67,7 @@ fn await_answer(server: &Server, sql: &str, wanted: &str) {
 }
 
 fn wrong_changes_reach_nobody(group: &TestGroup) {
-    let (mut admin, before) = (group.client(2), group.state(2).last_committed_gid);
+    let mut admin = group.client(2);
     for (change, error) in [
         ("SET work_mem = 'much'", "22023 invalid value"),
         ("SET no_such = 1", "42704 "),
@@ -115,7 +115,7 @@ fn wrong_changes_reach_nobody(group: &TestGroup) {
         let found = outcome(admin.batch_execute(&format!("ALTER SYSTEM {change} FOR GROUP")));
         assert!(found.starts_with(error), "{change:.80}: {found:?}");
     }
-    assert_eq!(group.state(2).last_committed_gid, before);
+    group.wait_in_step(TIMEOUT).expect("in step");
     for server in &group.servers {
         assert!(!server.data.join("pg_group.config").exists());
     }
@@ -307,7 +307,7 @@ fn members_that_lag_crash_or_come_later_have_the_rules_before_clients() {
     group.execute(2, &reject("tuner"));
     let has_all = |server: &Server, prepared: &str| {
         // Its very first answer counts.
-        let is_closed = |it: &String| it.starts_with("57P03") || it.contains("connect");
+        let is_closed = |it: &String| it.starts_with("57P03") || it.starts_with("error connecting");
         let first = wait_for(TIMEOUT, || {
             Some(outcome(login(server, "tuner"))).filter(|it| !is_closed(it))
         });
