@@ -135,11 +135,12 @@ pub fn wait_online(server: &Server, timeout: Duration) -> Result<()> {
     wait_until(server, &["online"], timeout, |_| false)
 }
 
-/// The same, but a drained member will do, and one that has failed gets the time to repair itself.
+/// The same, but a member that drains will do, and one that has failed gets time to repair itself.
 /// `tell` gets its first failure.
 pub fn wait_started(server: &Server, timeout: Duration, tell: impl FnOnce(&str)) -> Result<()> {
     let mut tell = Some(tell);
-    wait_until(server, &["online", "drained"], timeout, |failure| {
+    let states = ["online", "draining", "drained"];
+    wait_until(server, &states, timeout, |failure| {
         let may_heal = !failure.contains("this server keeps its data");
         if let Some(tell) = tell.take_if(|_| may_heal) {
             tell(failure);
