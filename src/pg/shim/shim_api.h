@@ -72,8 +72,6 @@ typedef struct PgrNode
 	bool		locks_only;
 	bool		skips;			/* SKIP LOCKED */
 	bool		has_triggers;	/* such as those of foreign keys */
-	bool		takes_all;		/* a copy yields exactly its rows, in this member's own order */
-	bool		deletes;
 	/* What the planner expects of its child. */
 	double		startup_cost;
 	double		total_cost;

@@ -212,13 +212,6 @@ serial_call(TargetEntry *entry)
 	return OidIsValid(named_sequence(node)) ? node : NULL;
 }
 
-/* Does a node return its rows in the order of a unique index? */
-static bool
-scans_unique_index(PlanState *state)
-{
-	return IsA(state, IndexScanState) && ((IndexScanState *) state)->iss_RelationDesc->rd_index->indisunique;
-}
-
 /* Can a node return more than one row? */
 static bool
 has_many_rows(PlanState *state)
@@ -227,7 +220,7 @@ has_many_rows(PlanState *state)
 
 	if (IsA(state, ResultState))
 		return outerPlanState(state) != NULL;
-	if (!scans_unique_index(state) ||
+	if (!IsA(state, IndexScanState) || !scan->iss_RelationDesc->rd_index->indisunique ||
 		scan->iss_NumScanKeys != IndexRelationGetNumberOfKeyAttributes(scan->iss_RelationDesc))
 		return true;
 	for (int i = 0; i < scan->iss_NumScanKeys; i++)
@@ -265,44 +258,7 @@ describe_lock_rows(LockRowsState *state, PgrNode *node)
 	return list_length(node->tables) > 1 || has_many_rows(outerPlanState(state));
 }
 
-/* May a second run of this plan yield other rows, as with LIMIT or SKIP LOCKED? */
-static bool
-may_vary(PlanState *state, void *unused)
-{
-	switch (nodeTag(state))
-	{
-		case T_AggState:
-			if (((AggState *) state)->numaggs > 0)
-				return true;
-			break;
-		case T_AppendState:
-		case T_BitmapAndState:
-		case T_BitmapHeapScanState:
-		case T_BitmapIndexScanState:
-		case T_BitmapOrState:
-		case T_FunctionScanState:
-		case T_HashJoinState:
-		case T_HashState:
-		case T_IndexOnlyScanState:
-		case T_IndexScanState:
-		case T_MaterialState:
-		case T_MemoizeState:
-		case T_MergeAppendState:
-		case T_MergeJoinState:
-		case T_NestLoopState:
-		case T_ResultState:
-		case T_SeqScanState:
-		case T_SortState:
-		case T_SubqueryScanState:
-		case T_ValuesScanState:
-			break;
-		default:
-			return true;
-	}
-	return planstate_tree_walker(state, may_vary, NULL);
-}
-
-/* Returns whether the node may take its locks in more than one request. */
+/* Likewise. */
 static bool
 describe_modify_table(ModifyTableState *state, PgrNode *node)
 {
@@ -315,10 +271,6 @@ describe_modify_table(ModifyTableState *state, PgrNode *node)
 		node->tables = lappend_oid(node->tables, RelationGetRelid(table));
 		node->has_triggers |= table->trigdesc != NULL;
 	}
-	node->deletes = state->operation == CMD_DELETE;
-	node->takes_all = (node->deletes || state->operation == CMD_UPDATE) &&
-		state->ps.plan == state->ps.state->es_plannedstmt->planTree && !scans_unique_index(child) &&
-		!planstate_tree_walker(&state->ps, may_vary, NULL);
 	if (state->operation == CMD_INSERT)
 		foreach_node(TargetEntry, entry, child->plan->targetlist)
 		{
