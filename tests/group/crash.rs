@@ -206,6 +206,25 @@ fn a_killed_process_restarts_its_server_only() {
 }
 
 #[test]
+fn a_server_ends_if_its_recovery_fails_after_a_crash() {
+    let group = group("failed-recovery", 1, "");
+    let server = group.member(1).expect("member");
+    let label = server.data.join("backup_label");
+    std::fs::write(&label, "nonsense\n").expect("a file");
+    let victim = process(&group, 1, "replication coordinator");
+    nix::sys::signal::kill(victim, nix::sys::signal::Signal::SIGKILL).expect("kill");
+    wait_for(TIMEOUT, || server.pid().is_none().then_some(())).expect("the server ends");
+    assert!(
+        server
+            .log_tail(5)
+            .contains("due to startup process failure")
+    );
+    std::fs::remove_file(label).expect("remove");
+    group.start(1);
+    group.execute(1, "CREATE TABLE t ()");
+}
+
+#[test]
 fn orderly_stops_lose_nothing() {
     let group = group("stops", 3, LEDGER);
     let ledger = Ledger::default();
