@@ -115,6 +115,13 @@ pub fn lock(oid: u32, mode: i32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_lock_relation(oid, mode, e) })
 }
 
+/// Whether this process has a lock on the relation that keeps all writers out.
+#[must_use]
+pub fn excludes_writers(rel: Handle) -> bool {
+    // SAFETY: an open relation; this looks into a table of this process.
+    unsafe { sys::CheckRelationLockedByMe(rel.0, sys::ShareLock as i32, true) }
+}
+
 /// Closes a relation, and releases its lock in `mode`. With mode 0, the lock stays until the end of
 /// the transaction.
 pub fn close(rel: Handle, mode: i32) -> Result<()> {

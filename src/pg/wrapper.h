@@ -80,6 +80,7 @@
 #include "replication/postgres_r_times.h"
 #include "replication/postgres_r_xids.h"
 #include "storage/itemptr.h"
+#include "storage/lmgr.h"
 #include "storage/lock.h"
 #include "utils/acl.h"
 #include "utils/fmgroids.h"

@@ -2,8 +2,8 @@
 //!
 //! Each member has its own rows, and the origin's result says nothing about those of the others. So
 //! the origin asks them for a digest, and goes on only if its result covers their rows. It asks
-//! again at COMMIT. That answer is binding: the member reports its next write
-//! (`worker/unlogged.rs`).
+//! again at COMMIT, in case the group's lock has not kept writers out. That answer is binding: the
+//! member reports its next write (`worker/unlogged.rs`).
 //!
 //! SET UNLOGGED sends its rows, so that every member keeps them. Their digest is stored as the
 //! table's baseline. A member that still has exactly these has written nothing that a rewrite could
@@ -186,7 +186,10 @@ fn remote_rows(table: Handle) -> Result<Rows> {
     // More rows than these can't be covered, so no member needs to read more.
     let own = u64::from(rebuild::pages(table)?) * ROWS_PER_PAGE_MAX;
     let rows = ask(oid, own.max(baseline(oid)?.unwrap_or_default().rows), false)?;
-    unlogged::record(oid, rows.clone(), Source::Answers);
+    // VALIDATE CONSTRAINT lets writers go on, because the constraint checks their rows already.
+    if relation::excludes_writers(table) {
+        unlogged::record(oid, rows.clone(), Source::Answers);
+    }
     Ok(rows)
 }
 

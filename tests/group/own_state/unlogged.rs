@@ -95,6 +95,33 @@ fn rows_of_another_member_neither_vanish_nor_escape_a_constraint() {
 }
 
 #[test]
+fn writers_wait_for_a_change_or_pass_it_as_on_one_server() {
+    let group = group("unlogged-writers", 2, "CREATE UNLOGGED TABLE t (k int4);");
+    group.execute(1, "ALTER TABLE t ADD CONSTRAINT c CHECK (k > 0) NOT VALID");
+    let mut client = group.client(1);
+    let mut writer = group.client_with(2, "lock_timeout", "'100ms'");
+    let insert = "INSERT INTO t VALUES (1)";
+    for change in [
+        "ALTER TABLE t ADD CHECK (k < 9)",
+        "CREATE UNIQUE INDEX ON t (k)",
+        "ALTER TABLE t ALTER k TYPE int8",
+    ] {
+        run(&mut client, &format!("BEGIN; {change}"));
+        let error = writer.batch_execute(insert).expect_err(change);
+        assert_eq!(error.code(), Some(&SqlState::LOCK_NOT_AVAILABLE));
+        run(&mut client, "COMMIT");
+    }
+    run(&mut client, "BEGIN; ALTER TABLE t VALIDATE CONSTRAINT c");
+    group.execute(2, insert);
+    let error = group.client(2).batch_execute("INSERT INTO t VALUES (0)");
+    let error = error.expect_err("the constraint holds for new rows");
+    assert_eq!(error.code(), Some(&SqlState::CHECK_VIOLATION));
+    run(&mut client, "COMMIT");
+    assert_eq!(values(&group, COUNT), ["0", "1"]);
+    assert_sound(&group);
+}
+
+#[test]
 fn a_row_that_comes_after_the_check_fails_the_change() {
     let group = group("unlogged-race", 2, "CREATE UNLOGGED TABLE t (k int4);");
     // With the group's locks, the insert would wait.
