@@ -105,6 +105,10 @@ fn parameter(written: &CStr, value: Option<&CStr>) -> Result<Change> {
             check_libraries(value, "")?;
         }
         ("local_preload_libraries", Some(value)) => check_libraries(value, "$libdir/plugins/")?,
+        ("wal_level", Some(value)) if value.to_bytes().eq_ignore_ascii_case(b"minimal") => {
+            let message = "replication needs \"wal_level\" to be \"replica\" or \"logical\"";
+            return Err(PgError::new("22023", message));
+        }
         _ => {}
     }
     let value = value.map(|value| value.to_bytes().to_vec());

@@ -70,6 +70,7 @@ fn wrong_changes_reach_nobody(group: &TestGroup) {
     let mut admin = group.client(2);
     for (change, error) in [
         ("SET work_mem = 'much'", "22023 invalid value"),
+        ("SET wal_level = 'Minimal'", "22023 replication needs"),
         ("SET no_such = 1", "42704 "),
         ("SET a.b.c = 1", "42602 "),
         ("SET a.b = E'x\\ny'", "22023 "),
