@@ -10,7 +10,7 @@ use super::data::{Data, FORMING, STAGE};
 use super::initialize::{admit_account, finish};
 use super::log::say;
 use super::options::Options;
-use super::server::{Purpose, Server};
+use super::server::{Purpose, Server, with_room_for_prepared};
 use super::tls;
 use super::watch::Watch;
 use crate::drain;
@@ -67,6 +67,7 @@ impl Recovery<'_> {
         let mut options = self.options.clone();
         options.data = self.stage()?;
         options.server.extend(way.fetch(&options.data, self.wal)?);
+        let options = with_room_for_prepared(&options)?;
         admit_account(&options.data).map_err(during("changing pg_ident.conf"))?;
         let target = Target::new(Some(options.data.clone()), None)?;
         let server = Server::start(&options, self.watch, &target, Purpose::Setup)?;

@@ -15,7 +15,7 @@ use local_group::libpq::{Connection, Ping};
 use local_group::{LocalGroupError, Result};
 use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -46,10 +46,9 @@ pub struct Server {
     child: Child,
     watch: Watch,
     target: Target,
-    /// Where the free space is noted. A server for setup has no note.
-    noted_in: Option<PathBuf>,
-    /// The file that asks for a restart, until it has been seen. A server for setup has none.
-    restart: RefCell<Option<PathBuf>>,
+    data: PathBuf,
+    purpose: Purpose,
+    is_restarting: Cell<bool>,
 }
 
 fn postgres(options: &Options) -> Result<Command> {
@@ -82,8 +81,7 @@ fn dead_postmaster(data: &Path) -> Option<String> {
 /// Lets the member hand over its duties. Returns the signal that stops its server.
 ///
 /// That is a fast shutdown, unless the server restarts after a crash or with a new copy. It then
-/// counts as ready, but takes no clients, and PostgreSQL 18 would wait for its checkpointer for
-/// ever.
+/// has no clients, and a fast shutdown would wait for its recovery to notice the signal.
 pub fn prepare_stop(target: &Target) -> Signal {
     if let Err(why) = drain::before_stop(target) {
         say(&format!("stopping without a complete handover: {why}"));
@@ -94,11 +92,11 @@ pub fn prepare_stop(target: &Target) -> Signal {
     }
 }
 
-/// The options of a server that is going to open a copy. The copy may have prepared transactions,
-/// and the group's `max_prepared_transactions` comes only with it.
+/// The options of a server that is going to open a copy or a backup. That may have prepared
+/// transactions, and the group's `max_prepared_transactions` comes only with it.
 pub fn with_room_for_prepared(options: &Options) -> Result<Options> {
     const NAME: &str = "max_prepared_transactions";
-    let room = setting(options, NAME)?.parse().unwrap_or(0).max(1000);
+    let room = setting(options, NAME)?.parse().unwrap_or(0).max(5000);
     let mut options = options.clone();
     options.server.push(format!("--{NAME}={room}"));
     Ok(options)
@@ -150,10 +148,9 @@ impl Server {
             child: Child::start("starting the server", &mut command, Kind::Server)?,
             watch: watch.clone(),
             target: target.clone(),
-            noted_in: (purpose == Purpose::Clients).then(|| options.data.clone()),
-            restart: RefCell::new(
-                (purpose == Purpose::Clients).then(|| options.data.join(RESTART)),
-            ),
+            data: options.data.clone(),
+            purpose,
+            is_restarting: Cell::new(false),
         })
     }
 
@@ -163,16 +160,14 @@ impl Server {
         if let Some(status) = self.child.end_within(time) {
             return Some(status);
         }
-        self.noted_in.iter().for_each(|data| Disk::note(data));
         if self.watch.refresh() {
             self.child.send(Signal::SIGHUP);
         }
-        if self
-            .restart
-            .borrow_mut()
-            .take_if(|file| file.exists())
-            .is_some()
-        {
+        if self.purpose == Purpose::Setup {
+            return None;
+        }
+        Disk::note(&self.data);
+        if self.data.join(RESTART).exists() && !self.is_restarting.replace(true) {
             say("restarting the server, as pgr restart has asked");
             self.child.send(prepare_stop(&self.target));
         }

@@ -99,8 +99,6 @@ impl<'a> Restore<'a> {
             "--recovery_target_action=promote".into(),
             // Otherwise settings such as max_connections would have to match the original's.
             "--hot_standby=off".into(),
-            // The backup may be older than the setting that has let transactions be prepared.
-            "--max_prepared_transactions=5000".into(),
             // With this, the server parts from the group of the backup when recovery ends.
             "--replication_gcs=".into(),
             "--max_logical_replication_workers=0".into(),
