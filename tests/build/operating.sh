@@ -162,7 +162,7 @@ restarts_behind() {
 	before=$(started c)
 	set_on c 'max_files_per_process = 999' && ask c 'SELECT pg_reload_conf()' &&
 		on d pgr restart --pending --grace 3 'host=localhost,a,b port=5433,5432,5432 user=postgres' &&
-		[ "$(started c)" != "$before" ] && gives online state c
+		[ "$(started c)" != "$before" ] && gives online state c && at_last session -c SELECT
 }
 ends_sessions() {
 	! outlasts ip -n "$net" link set port2 down &&
