@@ -50,6 +50,11 @@ struct Takeover {
 }
 
 impl Takeover {
+    fn here(gid: Gid) -> Self {
+        let member = shmem::group().me();
+        Self { member, gid }
+    }
+
     /// Has this process ended by the next takeover of another member. Either the helper that
     /// applies that sees the mark, or [`Takeover::is_over`] is true after this call.
     fn mark(self) {
@@ -128,7 +133,8 @@ pub fn enter(take_over: fn(Singleton) -> Result<Gid>) -> Result<()> {
         if launchers::is_idle()? {
             // The extension may be about to be committed.
             mark(singleton);
-            return pg::databases::sign_connections(&remark(singleton, shmem::order().shown()));
+            let takeover = Takeover::here(shmem::order().shown());
+            return pg::databases::sign_connections(&remark(singleton, takeover));
         }
         elog::log(
             sys::LOG,
@@ -161,14 +167,13 @@ pub fn enter(take_over: fn(Singleton) -> Result<Gid>) -> Result<()> {
         if databases::is_replicated(database) {
             // Without the mark it counts as dismissed, and so it is started again.
             let gid = take_over(singleton).inspect_err(|_| slot().singleton.store(0, SeqCst))?;
-            let member = shmem::group().me();
-            let takeover = Takeover { member, gid };
+            let takeover = Takeover::here(gid);
             takeover.mark();
             if takeover.is_over() {
                 slot().singleton.store(0, SeqCst);
                 return Err(moved());
             }
-            remarked = remark(singleton, gid);
+            remarked = remark(singleton, takeover);
         }
         pg::databases::sign_connections(&remarked)?;
         guard::check_interrupts()
@@ -196,8 +201,8 @@ fn follow_remote(singleton: Singleton, takeover: Takeover) -> Result<()> {
 
 /// What other members must know to follow a singleton: its group, member, takeover, database and
 /// name.
-fn remark(Singleton { database, name }: Singleton, Gid(gid): Gid) -> CString {
-    let (group, member) = (shmem::group().id().0, shmem::group().me().0);
+fn remark(Singleton { database, name }: Singleton, takeover: Takeover) -> CString {
+    let (group, member, gid) = (shmem::group().id().0, takeover.member.0, takeover.gid.0);
     let number = databases::number(database);
     CString::new(format!("{group}/{member}/{gid}/{number}/{name}")).expect("digits")
 }

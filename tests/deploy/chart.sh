@@ -109,6 +109,8 @@ step "the manual's commands turn on backups" logged from_page Backups "s,=pgback
 field() { control kubectl get "$1" -o "jsonpath={$2}"; }
 step "three pods pass the restricted security standard" at_last gives 'db-0 db-1 db-2' \
 	field pods '.items[*].metadata.name'
+step "a second Service keeps each client on one member" gives 'ClientIP 5433 5432' \
+	field service/db-sticky '.spec.sessionAffinity} {.spec.ports[0].port} {.spec.ports[0].targetPort'
 step "the disruption budget keeps two" at_last gives 2 field pdb/db .status.desiredHealthy
 
 # No kubelet reports on the pods and their volumes, so the test does.

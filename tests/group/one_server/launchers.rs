@@ -201,6 +201,27 @@ fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
 }
 
 #[test]
+fn a_scheduler_runs_in_a_new_group_whose_gids_are_below_the_last_takeover() {
+    let (group, mut client) = with_jobs("launchers-anew");
+    let first = next_place(&group, &mut client, 0);
+    await_any(&mut client, "SELECT count(*) / 20 FROM runs");
+    drain(&group, first.number, "on");
+    next_place(&group, &mut client, first.port);
+    drain(&group, first.number, "off");
+    group.await_online(first.number);
+    group.execute(first.number, "ALTER DATABASE app STOP REPLICATION");
+    let mut alone = connect(&group, first.number, "postgres");
+    run(&mut alone, "ALTER DATABASE postgres ALLOW WRITES");
+    run(&mut alone, "ALTER SYSTEM START REPLICATION IN GROUP anew");
+    group.await_online(first.number);
+    let workers = "pg_stat_activity WHERE backend_type IN ('launcher', 'scheduler')";
+    let sql = format!("SELECT pg_terminate_backend(pid, 100000) FROM {workers}");
+    run(&mut alone, &sql);
+    run(&mut alone, "DELETE FROM runs");
+    await_any(&mut alone, "SELECT count(*) / 5 FROM runs");
+}
+
+#[test]
 fn a_worker_that_waits_for_its_database_has_no_snapshot() {
     let (group, _) = with_jobs("launchers-waiting");
     for server in &group.servers {
