@@ -169,7 +169,8 @@ impl Fed {
         assert!(more.is_some(), "member {} receives more", server.number);
     }
 
-    /// Publishes small transactions until told to stop.
+    /// Publishes small transactions until told to stop. It pauses while the group is far behind:
+    /// one server is much quicker, and would leave a backlog that grows with the test's duration.
     pub fn write(&self, stop: &AtomicBool) {
         let mut client = self.publisher.client(1);
         let mut n = 0;
@@ -180,6 +181,13 @@ impl Fed {
                  UPDATE hot SET v = v + 1 WHERE id = {n} % 3 + 1; DELETE FROM keyed WHERE id = {n} + 999990; COMMIT"
             );
             client.batch_execute(&sql).expect("it publishes");
+            if n % 100 == 0 {
+                let near = "SELECT FROM pg_replication_slots WHERE confirmed_flush_lsn + 500000 > pg_current_wal_lsn()";
+                wait_for(TIMEOUT, || {
+                    let is_near = client.execute(near, &[]).expect(near) > 0;
+                    (is_near || stop.load(Ordering::Relaxed)).then_some(())
+                });
+            }
         }
     }
 }

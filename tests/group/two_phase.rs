@@ -4,7 +4,7 @@
 use local_group::server::{StopMode, wait_for};
 use postgres::Client;
 use postgres::error::SqlState;
-use support::{TIMEOUT, TestGroup, group_with, options};
+use support::{COUNTS_GIDS, TIMEOUT, TestGroup, group_with, options};
 
 const TABLES: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i;
@@ -22,9 +22,8 @@ const LARGE_OBJECT_ROWS: u64 = 2;
 
 fn group(name: &str, members: usize, init: &str) -> TestGroup {
     let mut options = options(members);
-    options
-        .configuration
-        .push_str("max_prepared_transactions = 50\n");
+    options.configuration += "max_prepared_transactions = 50\n";
+    options.configuration += COUNTS_GIDS;
     group_with(name, options, init)
 }
 

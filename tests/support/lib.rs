@@ -36,6 +36,9 @@ pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// Lets members compare the hashes of changed rows every second.
 pub const COMPARES_CHANGES: &str = "replication_check_interval = 24min\n";
 
+/// For a test that counts GIDs for long: once a minute, a comparison of rows would take some.
+pub const COUNTS_GIDS: &str = "replication_check_interval = 0\n";
+
 /// How many times longer than usual storms and faults go on (`PGR_TEST_SCALE`).
 pub fn scale() -> u32 {
     std::env::var("PGR_TEST_SCALE").map_or(1, |v| v.parse().expect("PGR_TEST_SCALE is a number"))
