@@ -132,8 +132,8 @@ no_copy() { # expression, a change of the command for sed
 }
 end_copy() {
 	local pid
-	# The member is online a moment before the statement has ended that forms its group.
-	says d 'formed the group' &&
+	# Until pgr has seen the member online, it takes the server's end for a failure.
+	says d 'pgr: member 1 of group copy is online' &&
 		pid=$(head -n 1 "$homes/d/copy/postmaster.pid") && kill -INT "$pid" && wait "${job_of[d]}"
 }
 # Only a GID can name the first commit after the loss.
