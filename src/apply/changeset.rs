@@ -206,6 +206,10 @@ impl<'c> EntryApplier<'c> {
                 let change = Change::Delete { leaves: true };
                 applier.change(relation, identity, change, &mut self.run)
             }
+            Entry::Xmin(xmin) => {
+                self.run.next_xmin = Some(xmin);
+                Ok(())
+            }
             Entry::Truncate(relations, options) => {
                 let relations: Vec<u32> = relations.map(|oid| oid.0).collect();
                 set_relation(relations[0]);

@@ -1,11 +1,15 @@
 //! Applies changes of rows without an identity, which are found by their whole content.
 //!
-//! Equal rows are interchangeable: only their number matters. So consecutive changes of one table
-//! are collected in a run, and done in the order in which a scan meets the rows. A run needs one
-//! scan of the table. If an index can be used, it needs one index scan for each distinct search
-//! value. A run ends before a change of a row that the run itself may produce.
+//! Equal rows with the same `xmin` are interchangeable: only their number matters. So consecutive
+//! changes of one table are collected in a run, and done in the order in which a scan meets the
+//! rows. A run needs one scan of the table. If an index can be used, it needs one index scan for
+//! each distinct search value. A run ends before a change of a row that the run itself may produce.
+//!
+//! A row that was written without a group id has another `xmin` on each member. A second scan takes
+//! any equal row for it.
 
 use super::applier::Applier;
+use super::current;
 use super::row_change::{Change, Run};
 use super::rows::{TRIES_MAX, missing, moved};
 use super::tables::Table;
@@ -15,19 +19,45 @@ use crate::pg::relation::Tuple;
 use crate::pg::scan::TableScan;
 use crate::pg::sys::Datum;
 use crate::pg::tuple::{self, TupleBuffer, check};
+use crate::pg::xact_log;
 use pgr_core::changeset::entry::Update;
 use pgr_core::row::image::{self, Values};
 use pgr_core::row::layout::{self, Attr, Span};
 use pgr_core::row::tuple::TupleBytes;
 use pgr_core::writeset::hash::Digest;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Longer values are first compared only by their length. Most of them are compressed or stored out
 /// of line, and a scan should not read them.
 const WHOLE_MAX: usize = 2000;
 
-/// Indexes of the changes that are still to be done, by the digest of the old row.
-type Left = HashMap<u64, VecDeque<usize>>;
+/// Indexes of the changes that are still to be done, by the digest and `xmin` of the old row.
+type Left = BTreeMap<(u64, Option<u32>), VecDeque<usize>>;
+
+/// Lets the changes take any equal row. Returns whether one of them had asked for an `xmin`.
+fn forget_xmins(left: &mut Left) -> bool {
+    let mut had_any = false;
+    for ((mark, xmin), changes) in std::mem::take(left) {
+        had_any |= xmin.is_some();
+        left.entry((mark, None)).or_default().extend(changes);
+    }
+    had_any
+}
+
+/// The key in `left` of changes that may be meant for a row of the heap with this digest.
+fn waiting_for(left: &Left, mark: u64, row: Tuple) -> Result<Option<(u64, Option<u32>)>> {
+    let mut with_xmin = left.range((mark, Some(0))..=(mark, Some(u32::MAX)));
+    let mut xmin = None;
+    if with_xmin.next().is_some() {
+        xmin = Some(xact_log::sent_xmin(row)?);
+        // Transactions that are committed together get their ids only at that commit.
+        if xmin == Some(0) && current::are_several() {
+            return Err(internal("the xmin of a row without a key is not known yet"));
+        }
+    }
+    let keys = [(mark, xmin), (mark, None)];
+    Ok(keys.into_iter().find(|key| left.contains_key(key)))
+}
 
 /// Digest of a row. Equal rows have equal digests.
 fn mark<'a>(attrs: &[Attr], row: Values<'a>) -> Result<u64> {
@@ -43,7 +73,7 @@ impl Applier<'_> {
         change: Change<'c>,
         run: &mut Run<'c>,
     ) -> Result<()> {
-        let memory = self.memory;
+        let (memory, xmin) = (self.memory, run.next_xmin.take());
         memory.reset();
         let (table, mut spans) = (self.tables.get(oid)?, Vec::new());
         check(&table.attrs, &old, &mut spans)?;
@@ -61,7 +91,7 @@ impl Applier<'_> {
             self.finish_run(run)?;
         }
         run.relation = oid;
-        run.changes.push((old, change));
+        run.changes.push((old, change, xmin));
         run.results.extend(result);
         if in_order {
             self.finish_run(run)
@@ -81,7 +111,7 @@ impl Applier<'_> {
         // Group the changes by their search values in the index, and keep their order within each
         // group.
         let mut parts: BTreeMap<Vec<Option<&[u8]>>, Vec<usize>> = BTreeMap::new();
-        for (at, (old, _)) in run.changes.iter().enumerate() {
+        for (at, (old, ..)) in run.changes.iter().enumerate() {
             let values = sought(self.tables.get(oid)?, old)?.unwrap_or_default();
             parts.entry(values).or_default().push(at);
         }
@@ -125,11 +155,11 @@ impl Applier<'_> {
         };
         let mut left = Left::new();
         for at in changes {
-            let old = &run.changes[at].0;
+            let (old, _, xmin) = &run.changes[at];
             let row = values_of(self.tables.get(oid)?, old, &mut spans)?;
             memory.reset();
             let mark = memory.within(|| mark(&self.tables.get(oid)?.attrs, row))?;
-            left.entry(mark).or_default().push_back(at);
+            left.entry((mark, *xmin)).or_default().push_back(at);
         }
         for _ in 0..TRIES_MAX {
             let moved = if datums.is_empty() {
@@ -140,10 +170,14 @@ impl Applier<'_> {
             if left.is_empty() {
                 return Ok(());
             }
-            if !moved {
+            if moved {
+                self.look_again(Outcome::Moved)?;
+            } else if forget_xmins(&mut left) {
+                // The rows that were changed so far must not be met again.
+                self.show_written()?;
+            } else {
                 return Err(missing(oid));
             }
-            self.look_again(Outcome::Moved)?;
         }
         Err(moved(oid))
     }
@@ -192,11 +226,12 @@ impl Applier<'_> {
         memory.within(|| {
             let table = self.tables.get(run.relation)?;
             let mut spans = Vec::new();
-            let row = found_row(table, heap::slot_tuple(table.found)?, &mut spans)?;
-            let mark = mark(&table.attrs, row)?;
-            let Some(waiting) = left.get_mut(&mark) else {
+            let stored = heap::slot_tuple(table.found)?;
+            let row = found_row(table, stored, &mut spans)?;
+            let Some(key) = waiting_for(left, mark(&table.attrs, row)?, stored)? else {
                 return Ok(None);
             };
+            let waiting = left.entry(key).or_default();
             let mut theirs = Vec::new();
             let mut which = None;
             for (n, at) in waiting.iter().enumerate() {
@@ -209,12 +244,12 @@ impl Applier<'_> {
             let Some(n) = which else {
                 return Ok(None);
             };
-            let (old, change) = &run.changes[waiting[n]];
+            let (old, change, _) = &run.changes[waiting[n]];
             let outcome = self.change_found(run.relation, old, change)?;
             if outcome == Outcome::Done {
                 waiting.remove(n);
                 if waiting.is_empty() {
-                    left.remove(&mark);
+                    left.remove(&key);
                 }
             }
             Ok(Some(outcome))

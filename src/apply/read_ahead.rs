@@ -115,7 +115,7 @@ impl Window {
                 Entry::Batch(rows) => rows.take(CHANGES_MAX).map(Change::Insert).for_each(add),
                 Entry::Update(u) => add(Change::Update(u.identity, u.changed, u.new)),
                 Entry::Delete(identity) | Entry::Leave(identity) => add(Change::Delete(identity)),
-                Entry::ReplOrigin(_) => {}
+                Entry::ReplOrigin(_) | Entry::Xmin(_) => {}
                 _ => return,
             }
             if changes.len() >= most {

@@ -20,8 +20,10 @@ pub enum Change<'c> {
 #[derive(Default)]
 pub struct Run<'c> {
     pub(super) relation: u32,
-    /// Each old row, and its change.
-    pub(super) changes: Vec<(TupleBytes<'c>, Change<'c>)>,
+    /// Each old row, its change, and its `xmin` if the origin has sent that.
+    pub(super) changes: Vec<(TupleBytes<'c>, Change<'c>, Option<u32>)>,
+    /// The `xmin` of the old row of the next change.
+    pub(super) next_xmin: Option<u32>,
     /// Digests of the rows that these changes produce.
     pub(super) results: HashSet<u64>,
 }

@@ -14,7 +14,7 @@ use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::tuple::{self, Row};
-use crate::pg::{backend, heap, shmem, sys};
+use crate::pg::{backend, heap, shmem, sys, xact_log};
 use crate::process::left;
 use pgr_core::changeset::LockMode;
 use pgr_core::changeset::entry::{IndexEntries, Update};
@@ -123,6 +123,16 @@ fn order(relation: &Relation) -> Result<()> {
         relation.order.set(transaction::place());
     }
     Ok(())
+}
+
+/// The `xmin` that is sent with a change of a row without an identity, so that all members change
+/// the same one of several equal rows.
+fn xmin_to_send(relation: &Relation, old: Tuple) -> Result<Option<u32>> {
+    let is_needed = relation.is_keyless()
+        && relation.kind == Kind::Replicated
+        && xact_log::exists()
+        && shmem::group().all_run(Release::V0_5);
+    is_needed.then(|| xact_log::sent_xmin(old)).transpose()
 }
 
 const WRITE: KeyUse = KeyUse {
@@ -307,6 +317,7 @@ fn update_row(
     }
     let is_exclusive =
         key_intact && tuple::is_locked_exclusively(old) && shmem::group().all_run(Release::V0_5);
+    let xmin = xmin_to_send(relation, old)?;
     let (old, old_row) = whole(rel, relation, old, &mut s.old)?;
     let (new, new_row) = whole(rel, relation, new, &mut s.new)?;
     s.compare(old_row.data, new_row.data);
@@ -406,7 +417,10 @@ fn update_row(
         indexes: is.as_ref().and_then(|c| indexes(c, &mut s.indexes)),
         is_exclusive,
     };
-    transaction::entries(relation, |b| b.update(&update))?;
+    transaction::entries(relation, |b| {
+        xmin.map_or(Ok(()), |xmin| b.xmin(xmin))?;
+        b.update(&update)
+    })?;
     for computed in [was, is].into_iter().flatten() {
         computed.free()?;
     }
@@ -434,6 +448,7 @@ pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
         {
             return Ok(());
         }
+        let xmin = xmin_to_send(&relation, old)?;
         let (old, row) = whole(rel, &relation, old, &mut s.old)?;
         let was = evaluate(evaluator.as_ref(), old, true, |digest| {
             (relation.uniques.iter()).any(|u| u.source.definition() == Some(digest))
@@ -459,6 +474,7 @@ pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
         };
         count(&relation, &row, [identity.data, &[]])?;
         transaction::entries(&relation, |b| {
+            xmin.map_or(Ok(()), |xmin| b.xmin(xmin))?;
             if leaves {
                 b.leave(&identity)
             } else {

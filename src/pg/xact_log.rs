@@ -113,3 +113,12 @@ pub fn shown_xmin(tuple: Tuple) -> Result<u32> {
         sys::pgr_shim_shown_xmin(tuple.0, out, e)
     })
 }
+
+/// The `xmin` by which members tell equal rows apart: [`shown_xmin`], or 0 for a row of the current
+/// transaction.
+pub fn sent_xmin(tuple: Tuple) -> Result<u32> {
+    match super::group_locks::is_own_row(tuple) {
+        true => Ok(0),
+        false => shown_xmin(tuple),
+    }
+}

@@ -6,9 +6,9 @@ use super::entry::{
     ENTRY_BATCH, ENTRY_DELETE, ENTRY_EXCLUSIVE_INDEXED_UPDATE, ENTRY_EXCLUSIVE_UPDATE,
     ENTRY_FRAGMENTS, ENTRY_INDEXED_INSERT, ENTRY_INDEXED_UPDATE, ENTRY_INSERT, ENTRY_LARGE_OBJECT,
     ENTRY_LEAVE, ENTRY_MESSAGE, ENTRY_NOTIFY, ENTRY_RELATION, ENTRY_REPLORIGIN, ENTRY_SCHEMA,
-    ENTRY_SEQUENCE, ENTRY_TRUNCATE, ENTRY_TRUNCATE_WITH, ENTRY_UPDATE, GONE, IndexEntries,
-    ReplOrigin, SEQUENCE_SET, SEQUENCE_TAKE, SequenceChange, TruncateOptions, Update, WITH_ACL,
-    WITHOUT_ACL,
+    ENTRY_SEQUENCE, ENTRY_TRUNCATE, ENTRY_TRUNCATE_WITH, ENTRY_UPDATE, ENTRY_XMIN, GONE,
+    IndexEntries, ReplOrigin, SEQUENCE_SET, SEQUENCE_TAKE, SequenceChange, TruncateOptions, Update,
+    WITH_ACL, WITHOUT_ACL,
 };
 use super::fragment::{Counted, FragmentHead, FragmentsOf};
 use super::header::{CHECKSUM, HEADER_BYTES_MAX, Header, HeaderBytes};
@@ -312,6 +312,11 @@ impl<S: Sink> Builder<S> {
     pub fn leave(&mut self, identity: &TupleBytes<'_>) -> Result<(), Full> {
         let natts = self.natts();
         self.entry(ENTRY_LEAVE, |pen| pen.tuple(identity, natts))
+    }
+
+    /// Adds the `xmin` of the row that is changed next.
+    pub fn xmin(&mut self, xmin: u32) -> Result<(), Full> {
+        self.entry(ENTRY_XMIN, |pen| pen.put(&xmin.to_le_bytes()))
     }
 
     /// Adds many new rows of the current relation.
@@ -764,6 +769,7 @@ impl<S: Sink> Builder<S> {
                             | ENTRY_INDEXED_UPDATE
                             | ENTRY_EXCLUSIVE_UPDATE
                             | ENTRY_EXCLUSIVE_INDEXED_UPDATE
+                            | ENTRY_XMIN
                 );
                 self.has_others |= !is_row;
             }

@@ -58,6 +58,8 @@ pub const ENTRY_TRUNCATE_WITH: u8 = 17;
 pub const ENTRY_EXCLUSIVE_UPDATE: u8 = 18;
 /// Kind of an entry: [`ENTRY_INDEXED_UPDATE`] of a row that was locked FOR UPDATE.
 pub const ENTRY_EXCLUSIVE_INDEXED_UPDATE: u8 = 19;
+/// Kind of an entry: the `xmin` of the row that the next entry changes.
+pub const ENTRY_XMIN: u8 = 20;
 
 /// Options of a TRUNCATE, for logical decoding. Their effects are in the changeset anyway.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -153,6 +155,9 @@ pub enum Entry<'a> {
     /// A row that moves to another partition, by its replica identity. Sessions that wait for the
     /// row must not take it for deleted.
     Leave(TupleBytes<'a>),
+    /// Tells equal rows apart: the next entry changes the one with this `xmin`, as sessions with
+    /// group ids see it. 0 stands for the transaction itself.
+    Xmin(u32),
     /// Relations that were truncated by one statement.
     Truncate(Oids<'a>, TruncateOptions),
     /// A notification (NOTIFY).
@@ -207,6 +212,7 @@ impl Entry<'_> {
                 | Entry::Update(_)
                 | Entry::Delete(_)
                 | Entry::Leave(_)
+                | Entry::Xmin(_)
         )
     }
 }
@@ -358,6 +364,7 @@ impl<'a> Cursor<'a> {
                 })
             }
             ENTRY_LEAVE => Entry::Leave(self.tuple(natts)?),
+            ENTRY_XMIN => Entry::Xmin(u32::from_le_bytes(self.array()?)),
             _ => return None,
         })
     }
@@ -538,7 +545,7 @@ impl<'a> Iterator for Entries<'a> {
             self.natts = Some(natts);
         }
         self.failed = entry.is_none();
-        let error = if matches!(kind, ENTRY_RELATION..=ENTRY_EXCLUSIVE_INDEXED_UPDATE) {
+        let error = if matches!(kind, ENTRY_RELATION..=ENTRY_XMIN) {
             DecodeError::Entry(at)
         } else {
             DecodeError::Kind(kind, at)

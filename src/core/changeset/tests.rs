@@ -71,6 +71,7 @@ pub(super) fn rebuilt(c: &Changeset<'_>) -> Vec<u8> {
             Entry::Delete(identity) => b.delete(&identity),
             Entry::Batch(rows) => b.batch(rows),
             Entry::Leave(identity) => b.leave(&identity),
+            Entry::Xmin(xmin) => b.xmin(xmin),
             Entry::Truncate(oids, options) => {
                 b.truncate(&oids.map(|oid| oid.0).collect::<Vec<_>>(), options)
             }
@@ -251,6 +252,19 @@ fn indexed() -> Vec<u8> {
     })
     .expect("room");
     whole(b)
+}
+
+#[test]
+fn an_xmin_counts_as_an_entry_about_rows() {
+    let mut b = Builder::new(Vec::new(), Vec::new());
+    b.relation(Oid(1), 2, 1).expect("room");
+    b.xmin(0x0403_0201).expect("room");
+    let bytes = whole(b);
+    assert!(bytes.ends_with(&[20, 1, 2, 3, 4]));
+    let c = Changeset::parse(&bytes).expect("whole");
+    assert!(c.outline().has_only_rows());
+    let opened = c.open().expect("whole");
+    assert_eq!(opened.entries().last(), Some(Ok(Entry::Xmin(0x0403_0201))));
 }
 
 #[test]
@@ -906,7 +920,7 @@ proptest! {
                 Entry::Message { content, .. } => seen.push((current, content.to_vec())),
                 Entry::Notify { payload, .. } => seen.push((current, payload.to_bytes().to_vec())),
                 Entry::Sequence { oid, change: SequenceChange::Set { last, .. } } => seen.push((oid.0, last.to_le_bytes().to_vec())),
-                Entry::Sequence { .. } => unreachable!("none was taken"),
+                Entry::Sequence { .. } | Entry::Xmin(_) => unreachable!("none was taken"),
             }
         }
         prop_assert_eq!(seen, rows);

@@ -162,6 +162,7 @@ fn add(builder: &mut Plain, entry: Entry<'_>) -> Result<(), Full> {
         Entry::Delete(identity) => builder.delete(&identity),
         Entry::Batch(rows) => builder.batch(rows),
         Entry::Leave(identity) => builder.leave(&identity),
+        Entry::Xmin(xmin) => builder.xmin(xmin),
         Entry::Truncate(oids, options) => {
             builder.truncate(&oids.map(|oid| oid.0).collect::<Vec<_>>(), options)
         }

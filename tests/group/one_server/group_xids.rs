@@ -138,6 +138,50 @@ fn each_kind_of_write_gives_a_row_one_new_version_on_all_members() {
 }
 
 #[test]
+fn of_equal_rows_without_a_key_all_members_change_the_same_version() {
+    let group = shared("gx-equal", "");
+    group.execute(
+        1,
+        "CREATE TABLE plain (v int4); CREATE TABLE indexed (v int4); CREATE INDEX ON indexed (v)",
+    );
+    // Member 3 gets all of it at once, and tries to commit it together.
+    let away = group.member(3).expect("member");
+    away.stop(StopMode::Fast).expect("stop");
+    let mut shown = Vec::new();
+    for table in ["plain", "indexed"] {
+        let load = format!("INSERT INTO {table} VALUES (1), (2)");
+        let newest = format!("(SELECT max(xmin::text::int8) FROM {table} WHERE v < 3)::text::xid");
+        let mut ids_off = group.client_with(1, "replication_group_xids", "off");
+        run(
+            &mut ids_off,
+            &format!("INSERT INTO {table} VALUES (5), (5), (6)"),
+        );
+        for member in [1, 2, 1, 2, 1] {
+            group.execute(member, &load);
+        }
+        let counts = [
+            format!("DELETE FROM {table} WHERE xmin = {newest} OR v = 5"),
+            format!("UPDATE {table} SET v = v + 2 WHERE xmin = {newest} OR v = 6"),
+        ]
+        .map(|sql| group.client(2).execute(&sql, &[]).expect(&sql));
+        assert_eq!(counts, [4, 3]);
+        let own = "xmin = pg_current_xact_id()::xid";
+        group.execute(
+            1,
+            &format!("{load}; DELETE FROM {table} WHERE {own} AND v = 1"),
+        );
+        let versions =
+            format!("SELECT string_agg(v || ':' || xmin, ' ' ORDER BY v, xmin::text) FROM {table}");
+        shown.push((alike(&group, &versions), versions));
+    }
+    group.start(3);
+    for (before, versions) in shown {
+        assert_eq!(alike(&group, &versions), before);
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn snapshots_and_outcomes_are_the_same_on_all_members() {
     let group = shared("gx-snapshots", "");
     let mut clients = [1, 2, 3, 2].map(|member| session(&group, member, "BEGIN"));
