@@ -11,7 +11,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::roles::{self, BOOTSTRAP_SUPERUSER};
 use crate::pg::text::c_string;
 use crate::pg::two_phase::{self, Prepared, Reserved};
-use crate::pg::{backend, latch, shmem, sys, transaction};
+use crate::pg::{backend, commit_gid, latch, shmem, sys, transaction};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{commit_order, failover, xact_log};
 use crate::worker::fresh;
@@ -111,7 +111,7 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             if let Some(found) = find(&name) {
                 failover::label(found.xid, request.gid)?;
                 xact_log::before_finish(found.xid, false)?;
-                two_phase::finish(&name, false)?;
+                commit_gid::with_rollback_time(request.time, || two_phase::finish(&name, false))?;
                 latch::stop_point(c"replication-rolled-back");
             }
             transaction::commit().map(|()| true)

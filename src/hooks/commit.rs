@@ -21,6 +21,10 @@ pub static mut pgr_commit_gid: sys::xl_xact_repl_gid = sys::xl_xact_repl_gid {
 #[unsafe(no_mangle)]
 pub static mut pgr_last_commit_time: i64 = 0;
 
+/// The time of the ROLLBACK PREPARED that this process carries out; otherwise 0.
+#[unsafe(no_mangle)]
+pub static mut pgr_rollback_time: i64 = 0;
+
 /// The time of the first GID, if the record commits several; otherwise 0.
 #[unsafe(no_mangle)]
 pub static mut pgr_first_commit_time: i64 = 0;

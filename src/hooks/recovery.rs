@@ -82,7 +82,7 @@ fn passes_time(target: &sys::PgrRecoveryTarget, record: &sys::PgrEndRecord) -> R
         let [first, last] = [record.first_time, record.time].map(commit_gid::time_text);
         return Err(splits_commit(&format!("those from {first} to {last}")));
     }
-    if record.gid == 0 && !record.is_beside_order && applied() != Gid::ZERO {
+    if !record.is_in_order && !record.is_beside_order && applied() != Gid::ZERO {
         elog::warn(
             c"recovery stops at a transaction that was not replicated",
             c"If this server was behind its replication group then, the replicated databases lack transactions from before the target.",

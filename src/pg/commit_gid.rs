@@ -24,6 +24,16 @@ pub fn set(group_id: u64, first: Commit, last: Commit) {
     }
 }
 
+/// Gives the record of the ROLLBACK PREPARED that `roll_back` writes this time.
+pub fn with_rollback_time<T>(time: i64, roll_back: impl FnOnce() -> T) -> T {
+    // SAFETY: a variable of this process.
+    let set = |time| unsafe { sys::pgr_rollback_time = time };
+    set(time);
+    let result = roll_back();
+    set(0);
+    result
+}
+
 /// The GID that is being committed; 0 at other times.
 #[must_use]
 pub fn get() -> Gid {

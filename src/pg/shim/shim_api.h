@@ -1001,6 +1001,7 @@ typedef struct PgrEndRecord
 	TimestampTz time;
 	TimestampTz first_time;		/* of the first GID that it commits */
 	bool		is_beside_order;
+	bool		is_in_order;	/* its time is that of the group */
 } PgrEndRecord;
 
 extern bool pgr_shim_may_merge_commits(void);

@@ -63,6 +63,7 @@ describe(XLogReaderState *record)
 	out.is_beside_order = (xinfo & XACT_XINFO_BESIDE_ORDER) != 0;
 	if (ParseCommitReplGid(record, &place))
 		out.gid = place.gid;
+	out.is_in_order = out.gid != 0 || (xinfo & XACT_XINFO_IN_ORDER) != 0;
 	out.first_time = out.time;
 	if (xinfo & XACT_XINFO_HAS_FIRST_TIME)
 		memcpy(&out.first_time, end - sizeof(place) - sizeof(TimestampTz), sizeof(TimestampTz));

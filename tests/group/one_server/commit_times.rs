@@ -8,6 +8,9 @@ use support::{TIMEOUT, TestGroup};
 
 const ITEMS: &str = "CREATE TABLE items (id int4 PRIMARY KEY)";
 const COUNT: &str = "SELECT count(*) FROM items";
+/// A prepared transaction counts as a thousand rows.
+const RESTORED: &str =
+    "SELECT count(*) + 1000 * (SELECT count(*) FROM pg_prepared_xacts) FROM items";
 const TIMES: &str = "SELECT array_agg(pg_xact_commit_timestamp(xmin) ORDER BY id) FROM items";
 
 /// Inserts each row by itself. Returns the GID of the last one, and a time after it.
@@ -22,14 +25,21 @@ fn insert(group: &TestGroup, member: usize, ids: std::ops::Range<i32>) -> (i64, 
 
 #[test]
 fn a_restore_has_the_same_rows_from_a_member_that_was_away() {
-    let group = whole("times-restore", 3, archive::SETTINGS, ITEMS);
+    let configuration = format!("{}max_prepared_transactions = 2\n", archive::SETTINGS);
+    let group = whole("times-restore", 3, &configuration, ITEMS);
     group.execute(1, "CREATE EXTENSION injection_points");
     let [present, away] = [1, 3].map(|member| group.member(member).expect("member"));
     base_backup(present, "present", &[]).expect("a backup");
     base_backup(away, "away", &[]).expect("a backup");
     away.stop(StopMode::Fast).expect("stop");
     let (gid, time) = insert(&group, 1, 0..40);
-    insert(&group, 2, 40..80);
+    insert(&group, 2, 40..79);
+    group.execute(
+        1,
+        "BEGIN; INSERT INTO items VALUES (-1); PREPARE TRANSACTION 'p'",
+    );
+    let (_, undecided) = insert(&group, 2, 79..80);
+    group.execute(1, "ROLLBACK PREPARED 'p'");
     group.start(3);
     assert_eq!(on_each(&group, COUNT), ["80"; 3]);
 
@@ -47,6 +57,7 @@ fn a_restore_has_the_same_rows_from_a_member_that_was_away() {
         await_archived(server);
         for (target, wanted) in [
             (format!("recovery_target_time = '{time}'"), 40),
+            (format!("recovery_target_time = '{undecided}'"), 1080),
             (format!("recovery_target_time = '{lagged}'"), 81),
             (format!("recovery_target_gid = {gid}"), 40),
             (
@@ -57,7 +68,7 @@ fn a_restore_has_the_same_rows_from_a_member_that_was_away() {
             let settings = format!(
                 "{target}\nrecovery_target_timeline = current\nrecovery_target_action = promote"
             );
-            let found = restored_value(server, backup, &settings, "app", COUNT);
+            let found = restored_value(server, backup, &settings, "app", RESTORED);
             assert_eq!(found, wanted, "{backup}: {target}");
         }
     }

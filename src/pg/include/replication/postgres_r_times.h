@@ -22,6 +22,19 @@ pgr_commit_time(TimestampTz own)
 	return unlikely(pgr_commit_gid.gid != 0) ? pgr_last_commit_time : own;
 }
 
+/* The group's time of the ROLLBACK PREPARED that this process carries out; otherwise 0. */
+extern PGDLLIMPORT TimestampTz pgr_rollback_time;
+
+/* Marks the record of that.  The GID follows in a commit record of its own. */
+#define XACT_XINFO_IN_ORDER (XACT_XINFO_BESIDE_ORDER << 1)
+
+/* The time of the current ROLLBACK PREPARED, given the one of this server's clock. */
+static inline TimestampTz
+pgr_abort_time(TimestampTz own)
+{
+	return unlikely(pgr_rollback_time != 0) ? pgr_rollback_time : own;
+}
+
 /* Does this process change nothing that a user could want to recover, unless with a GID? */
 extern bool pgr_is_beside_order(void);
 
@@ -31,6 +44,8 @@ pgr_time_xinfo(void)
 {
 	if (unlikely(pgr_commit_gid.gid != 0))
 		return pgr_first_commit_time != 0 ? XACT_XINFO_HAS_FIRST_TIME : 0;
+	if (unlikely(pgr_rollback_time != 0))
+		return XACT_XINFO_IN_ORDER;
 	return unlikely(pgr_takes_part) && pgr_is_beside_order() ? XACT_XINFO_BESIDE_ORDER : 0;
 }
 
