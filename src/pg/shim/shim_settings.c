@@ -97,6 +97,23 @@ pgr_shim_settings(bool with_privileged, List **out, ErrorData **edata)
 }
 
 /*
+ * A custom parameter stays defined when its value is gone, and then reads as ''.
+ * A session that has never set it reads NULL.
+ */
+static void
+forget_placeholders(void)
+{
+	int			n;
+	struct config_generic **all = get_guc_variables(&n);
+
+	for (int i = 0; i < n; i++)
+		if ((all[i]->flags & GUC_CUSTOM_PLACEHOLDER) != 0 &&
+			all[i]->source == PGC_S_DEFAULT && all[i]->stack == NULL)
+			RemoveGUCPlaceholder(all[i]);
+	pfree(all);
+}
+
+/*
  * Any user can set the parameter of a library that its session has not loaded,
  * but this process may have.  So only a marked assignment is made with rights.
  * A value that this server refuses is reported, and not used.
@@ -104,6 +121,7 @@ pgr_shim_settings(bool with_privileged, List **out, ErrorData **edata)
 static void
 assign(const char *const *assignments, int n, GucAction action)
 {
+	forget_placeholders();
 	for (int i = 0; i < n; i++)
 	{
 		bool		is_privileged = assignments[i][0] == PRIVILEGED;
@@ -136,6 +154,9 @@ keep_settings(const char *const *assignments, int n)
 {
 	StartTransactionCommand();
 	ResetAllOptions();
+	/* Until then, the old values are saved for a rollback. */
+	CommitTransactionCommand();
+	StartTransactionCommand();
 	assign(assignments, n, GUC_ACTION_SET);
 	CommitTransactionCommand();
 }

@@ -64,11 +64,31 @@ fn every_member_builds_an_index_with_the_settings_of_the_session() {
     group.start(3);
     assert_built_with_settings(&group, "a member that was away");
 
+    // The processes that have worked for those sessions know `test.text`, and this session doesn't.
+    group.execute(
+        2,
+        "CREATE FUNCTION unset(int4) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS
+        $$ BEGIN RETURN current_setting('test.text', true) IS NULL; END $$",
+    );
+    for sql in [
+        "CREATE INDEX u ON t (id) WHERE unset(id)",
+        "REINDEX INDEX u",
+        "REINDEX INDEX CONCURRENTLY u",
+    ] {
+        group.execute(2, sql);
+        for member in 1..=3 {
+            let mut client = session(&group, member, "SET enable_seqscan = off");
+            let found = text(&mut client, "SELECT count(*) FROM t WHERE unset(id)");
+            assert_eq!(found, "3", "{sql}, on member {member}");
+        }
+    }
+
     group.execute(1, "DELETE FROM t; ALTER DATABASE app SET role = clerk");
     let mut client = session(&group, 2, "SET ROLE NONE");
     run(&mut client, "VACUUM t");
     assert_eq!(on_each(&group, "pg_relation_size('t')"), ["0"; 3]);
     run(&mut client, "REINDEX INDEX CONCURRENTLY t_pkey");
+    assert!(pgr(&group, &["verify"]).0);
     run(&mut client, "ALTER DATABASE app RESET role");
 }
 

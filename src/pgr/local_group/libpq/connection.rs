@@ -81,7 +81,17 @@ impl Connection {
             }
             (libpq.PQsetNoticeProcessor)(raw.as_ptr(), ignore_notice, ptr::null_mut());
         }
-        connection.execute(SECURE)?;
+        // A database's default role would take a superuser's rights. Others may need theirs.
+        if connection
+            .query_one(&format!("{SECURE}; SHOW role"))?
+            .text(0)
+            != "none"
+        {
+            connection.execute(
+                "SELECT set_config('role', 'none', false) FROM pg_roles
+                 WHERE rolname = session_user AND rolsuper",
+            )?;
+        }
         Ok(connection)
     }
 
