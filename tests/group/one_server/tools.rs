@@ -72,7 +72,8 @@ fn a_stream_gets_commits_without_the_wal_writer_and_is_seen_everywhere() {
         "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'",
     );
     let pid = text(&mut client, "SELECT pid FROM pg_stat_replication");
-    let shown = "SELECT active || ' ' || active_pid FROM pg_replication_slots";
+    let shown =
+        "SELECT active || ' ' || active_pid FROM pg_replication_slots WHERE inactive_since IS NULL";
     assert_eq!(
         on_each(&group, shown),
         [0; 3].map(|_| format!("true {pid}"))
