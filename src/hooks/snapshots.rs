@@ -1,17 +1,18 @@
 //! Exports and imports of snapshots; see `postgres_r_snapshots.h`.
 
 use crate::commands::exports;
-use crate::pg::guard::boundary;
-use crate::pg::snapshots::palloc_name;
+use crate::pg::guard::{boundary, boundary_nofail};
+use crate::pg::snapshots::{is_remote, palloc_name};
 use std::ffi::{CStr, c_char};
 
 /// No newer snapshot can take the place of the transaction's.
 #[unsafe(no_mangle)]
 pub static mut pgr_snapshot_is_fixed: bool = false;
 
-/// The transaction has imported the snapshot of another member.
 #[unsafe(no_mangle)]
-pub static mut pgr_has_remote_snapshot: bool = false;
+extern "C" fn pgr_has_remote_snapshot() -> bool {
+    boundary_nofail(is_remote)
+}
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_export_snapshot() -> *const c_char {

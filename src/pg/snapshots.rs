@@ -3,11 +3,13 @@
 use super::guard::{self, Result};
 use super::heap::Snapshot;
 use super::text::c_string;
-use super::{sys, transaction};
+use super::xact_log::leader_slot;
+use super::{shmem, sys, transaction};
 use pgr_core::limits::EXPORTS_MAX;
 use pgr_core::shmem::exports::Source;
 use std::ffi::{CStr, c_char};
 use std::ptr;
+use std::sync::atomic::Ordering::Relaxed;
 
 const _: () = assert!(EXPORTS_MAX == sys::PGR_EXPORTS_MAX as usize);
 
@@ -61,21 +63,23 @@ pub fn forget_catalog_snapshot() {
     unsafe { sys::pgr_shim_forget_catalog_snapshot() }
 }
 
-/// Whether the transaction has imported the snapshot of another member.
+/// Whether the transaction has imported the snapshot of another member. A parallel worker asks for
+/// its leader.
 #[must_use]
 pub fn is_remote() -> bool {
-    // SAFETY: a variable of this process.
-    unsafe { sys::pgr_has_remote_snapshot }
+    shmem::try_shared()
+        .is_some_and(|shared| shared.slot(leader_slot()).has_remote_snapshot.load(Relaxed) == 1)
 }
 
 /// Sets [`is_remote`]. Prepared statements are then planned again, so that they are checked.
 pub fn set_remote(is_remote: bool) {
-    // SAFETY: a variable of this process; marks plans, and raises nothing.
-    unsafe {
-        sys::pgr_has_remote_snapshot = is_remote;
-        if is_remote {
-            sys::pgr_shim_forget_plans();
-        }
+    if let Some(shared) = shmem::try_shared() {
+        let slot = shared.slot(shmem::my_slot());
+        slot.has_remote_snapshot.store(is_remote.into(), Relaxed);
+    }
+    if is_remote {
+        // SAFETY: marks plans, and raises nothing.
+        unsafe { sys::pgr_shim_forget_plans() }
     }
 }
 

@@ -109,6 +109,8 @@ pub struct ProcSlot {
     pub takeover: TakeoverMark,
     /// The [`Hold`](crate::xact_log::orphans::Hold) of its transaction. Written by the process.
     pub group_xid: AtomicU64,
+    /// 1 while its transaction has the snapshot of another member. Written by the process.
+    pub has_remote_snapshot: AtomicU32,
     /// The [`Upkeep`](crate::shmem::part::Upkeep) that the process runs. Written by the process.
     pub maintenance: AtomicU32,
     /// Its [`Part`](crate::shmem::part::Part). Written by the process, before `pid`.

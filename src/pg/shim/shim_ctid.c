@@ -116,7 +116,10 @@ static bool depends_on_rows(Node *node, Walk *walk);
 static bool
 entry_depends_on_rows(RangeTblEntry *entry, Walk *walk)
 {
-	if (entry->rtekind == RTE_RELATION || entry->rtekind == RTE_NAMEDTUPLESTORE)
+	/* What a catalog says of a table's size holds for one member. */
+	if (entry->rtekind == RTE_RELATION)
+		return entry->relid >= FirstNormalObjectId;
+	if (entry->rtekind == RTE_NAMEDTUPLESTORE)
 		return true;
 	if (!is_first_visit(entry, 0, walk))
 		return false;
@@ -191,7 +194,8 @@ has_ctid(Node *node, Walk *walk)
 		return false;
 	if (!IsA(node, Var))
 		return expression_tree_walker(node, has_ctid, walk);
-	if (var->vartype != TIDOID)
+	/* The comparison that has made this value is looked at by itself. */
+	if (var->vartype == BOOLOID)
 		return false;
 	if (var->varlevelsup > 0)
 		return walk_outer(has_ctid, var, walk);
@@ -201,10 +205,10 @@ has_ctid(Node *node, Walk *walk)
 		walk->table = entry->relid;
 		return pgr_is_shared_table(entry);
 	}
-	if (!is_first_visit(entry, var->varattno, walk))
+	if (entry->rtekind == RTE_RELATION || !is_first_visit(entry, var->varattno, walk))
 		return false;
 	source = entry->rtekind == RTE_CTE ? query_of_cte(entry, walk) : entry->subquery;
-	if (source == NULL || entry->rtekind == RTE_RELATION)
+	if (source == NULL)
 		return has_ctid(alias_of(entry, var->varattno), walk);
 	/* The target list of a set operation names only its first arm. */
 	for (int arm = 1; source->setOperations != NULL && arm <= list_length(source->rtable); arm++)
@@ -222,10 +226,10 @@ is_whole(Node *place)
 {
 	while (IsA(place, RelabelType) || IsA(place, CoerceViaIO))
 		place = (Node *) (IsA(place, RelabelType) ? ((RelabelType *) place)->arg : ((CoerceViaIO *) place)->arg);
-	return IsA(place, Var);
+	return IsA(place, Var) && (exprType(place) == TIDOID || exprType(place) == TEXTOID);
 }
 
-/* Reports a comparison of the ctid in "place" with a "value" from outside. */
+/* Reports a comparison of the ctid in "place" with a "value" from outside.  The operator may be 0. */
 static void
 check_sides(Oid operator, Node *place, Node *value, List *queries)
 {
@@ -243,7 +247,7 @@ check_sides(Oid operator, Node *place, Node *value, List *queries)
 	hash_destroy(of_value.seen);
 	if (!is_search)
 		return;
-	name = get_opname(operator);
+	name = OidIsValid(operator) ? get_opname(operator) : "";
 	pgr_plans_ctid_search(of_place.table,
 						  !is_whole(place) || (strcmp(name, "=") != 0 && strcmp(name, "<>") != 0));
 }
@@ -256,6 +260,23 @@ check_comparison(Node *node, Node *subquery, List *queries)
 	Node	   *left;
 	Node	   *right;
 
+	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcresulttype == BOOLOID)
+	{
+		List	   *arguments = ((FuncExpr *) node)->args;
+
+		foreach_ptr(Node, place, arguments)
+			check_sides(InvalidOid, place,
+						(Node *) list_delete_nth_cell(list_copy(arguments), foreach_current_index(place)),
+						queries);
+		return;
+	}
+	if (IsA(node, CaseExpr) && ((CaseExpr *) node)->arg != NULL)
+	{
+		foreach_node(CaseWhen, when, ((CaseExpr *) node)->args)
+			check_sides(IsA(when->expr, OpExpr) ? ((OpExpr *) when->expr)->opno : InvalidOid,
+						(Node *) ((CaseExpr *) node)->arg, (Node *) when->expr, queries);
+		return;
+	}
 	if (IsA(node, RowCompareExpr))
 	{
 		operator = linitial_oid(((RowCompareExpr *) node)->opnos);
@@ -283,6 +304,19 @@ check_comparison(Node *node, Node *subquery, List *queries)
 		check_sides(operator, left, right, queries);
 		check_sides(operator, right, left, queries);
 	}
+}
+
+/* Most queries name no ctid, and need no closer look. */
+bool
+pgr_names_ctid(Node *node, void *unused)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Var))
+		return ((Var *) node)->varattno == SelfItemPointerAttributeNumber;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, pgr_names_ctid, NULL, 0);
+	return expression_tree_walker(node, pgr_names_ctid, NULL);
 }
 
 /* Looks at one node of the first of these queries, which lies within the others. */
@@ -318,7 +352,8 @@ pgr_check_ctid_filters(PlannerInfo *root, RelOptInfo *rel)
 	List	   *queries = list_make1(root->parse);
 
 	foreach_node(RestrictInfo, filter, rel->baserestrictinfo)
-		check_filter((Node *) filter->clause, queries);
+		if (pgr_names_ctid((Node *) filter->clause, NULL))
+			check_filter((Node *) filter->clause, queries);
 	list_free(queries);
 }
 

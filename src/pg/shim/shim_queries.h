@@ -5,6 +5,7 @@
 #include "nodes/pathnodes.h"
 
 extern bool pgr_is_shared_table(const RangeTblEntry *entry);
+extern bool pgr_names_ctid(Node *node, void *unused);
 extern void pgr_check_ctid_search(Node *node, List *queries);
 extern void pgr_check_ctid_filters(PlannerInfo *root, RelOptInfo *rel);
 

@@ -158,7 +158,7 @@ warns(void)
 static bool
 minds_ctids(void)
 {
-	return pgr_has_remote_snapshot || (!pgr_knows_of_ctids && warns());
+	return pgr_has_remote_snapshot() || (!pgr_knows_of_ctids && warns());
 }
 
 static void
@@ -172,7 +172,7 @@ static PlannedStmt *
 plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
 	bool		minds_xids = !pgr_knows_of_xids && warns() && !pgr_has_group_xids();
-	Walk		walk = {.minds_ctids = minds_ctids()};
+	Walk		walk = {.minds_ctids = minds_ctids() && pgr_names_ctid((Node *) query, NULL)};
 
 	/* A trigger assigns to its row without a statement that names the table. */
 	walk.is_stored = minds_xids && DatumGetInt32(OidFunctionCall0(F_PG_TRIGGER_DEPTH)) > 0;

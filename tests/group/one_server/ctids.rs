@@ -18,6 +18,11 @@ fn import(client: &mut Client, snapshot: &str) {
 fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
     let group = three("ctids", TABLE);
     group.execute(1, "CREATE FUNCTION rows_after(tid) RETURNS SETOF t STABLE LANGUAGE sql AS 'SELECT * FROM t WHERE ctid > $1'");
+    group.execute(
+        1,
+        "CREATE FUNCTION count_after(tid) RETURNS int8 STABLE PARALLEL SAFE LANGUAGE plpgsql AS
+        'BEGIN RETURN count(*) FROM t WHERE ctid > $1; END'",
+    );
     let mut exporter = session(&group, 1, BEGIN);
     let row = exporter.query_one("SELECT pg_export_snapshot()", &[]);
     let snapshot: String = row.expect("an export").get(0);
@@ -48,6 +53,11 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "WITH b (c) AS (VALUES ('(0,5)'::tid)) SELECT FROM t, b WHERE t.ctid > b.c",
         "WITH b (c) AS (VALUES ('(0,5)'::tid)) SELECT FROM t WHERE ctid IN (TABLE b)",
         "SELECT FROM rows_after('(0,2)')",
+        "WITH s AS MATERIALIZED (SELECT (ctid::text::point)[0] b FROM t) SELECT FROM s WHERE b < 5",
+        "SELECT FROM t WHERE tidlt(ctid, '(5,0)')",
+        "SELECT FROM t WHERE CASE (ctid::text::point)[0]::int / 5 WHEN 0 THEN true END",
+        "SELECT FROM t WHERE (ctid::text::point)[0] < (SELECT relpages / 2 FROM pg_class WHERE relname = 't')",
+        "SET LOCAL debug_parallel_query = on; SELECT count_after('(0,2)')",
         "SELECT FROM t WHERE (ctid, id) > ('(0,2)', 0)",
         "SELECT FROM t WHERE ctid IS NOT DISTINCT FROM '(0,2)'",
         "SELECT FROM t WHERE (ctid, id) IN (SELECT '(0,2)'::tid, 2)",
@@ -69,6 +79,8 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "SELECT count(*) FROM t a WHERE id = 1 AND EXISTS (SELECT FROM t b WHERE b.ctid = a.ctid OFFSET 0)",
         "SELECT 1 FROM t WHERE length(ctid::text) > 3 LIMIT 1",
         "SELECT 1 FROM t HAVING count(ctid) > 1",
+        "SELECT n FROM (SELECT row_number() OVER (ORDER BY ctid) FROM t) s (n) WHERE n = 1",
+        "SELECT count(*) FROM (SELECT ctid = min(ctid) OVER () FROM t) s (is_first) WHERE is_first = true",
         "WITH RECURSIVE r (c) AS (SELECT min(ctid) FROM t UNION SELECT c FROM r) SELECT count(*) FROM t, r WHERE t.ctid = c",
     ] {
         assert_eq!(text(&mut far, closed), "1", "{closed}");

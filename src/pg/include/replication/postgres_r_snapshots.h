@@ -13,8 +13,8 @@
  */
 extern PGDLLIMPORT bool pgr_snapshot_is_fixed;
 
-/* The snapshot that it has imported comes from another member. */
-extern PGDLLIMPORT bool pgr_has_remote_snapshot;
+/* Does the snapshot that it has imported come from another member?  Also for parallel workers. */
+extern bool pgr_has_remote_snapshot(void);
 
 /* Does the work of pg_export_snapshot(), and returns the name. */
 extern const char *pgr_export_snapshot(void);
