@@ -345,7 +345,9 @@ impl Applier<'_> {
                             return Ok(());
                         }
                         if is_unbuilt {
-                            let why = format!("index {index} holds the identity of rows");
+                            let why = format!(
+                                "index {index} can't be set aside: it holds the identity of rows, or its name ends in _ccnew or _ccold"
+                            );
                             return Err(internal(why));
                         }
                     }
