@@ -217,17 +217,21 @@ export PGR_BACKUP_INTERVAL=10000d
 printf '%s\n' repo1-path=/mnt/backups/other repo1-cipher-{type=aes-256-cbc,pass=x} >>"$homes/pgbackrest.conf"
 copy=${copy/ --backup-dir \/mnt\/backups/} copy=${copy/ --restore-to*/}
 has_row() { logged ask a "INSERT INTO orders VALUES ($1)" && has_archived a; }
+# As on a member that is behind, and builds an index after later commits. No group begins with that.
+unbuilt="UPDATE pg_index SET indisvalid = false, indisready = false WHERE indrelid = 'orders'::regclass"
 latest() {
 	local segment
 	command='POSTGRES_DB=app POSTGRES_PASSWORD=x pgr run -D data --form' boot a && gets_ready a &&
-		are_backed_up a && logged ask a 'CREATE TABLE orders (id int4)' && has_row 1 &&
+		are_backed_up a && logged ask a 'CREATE TABLE orders (id int4); CREATE INDEX ON orders (id)' &&
+		has_row 1 &&
 		segment=$(ask a 'SELECT pg_walfile_name(pg_current_wal_insert_lsn())') && has_row 2 &&
-		logged ask a 'INSERT INTO orders VALUES (3)' && halt a &&
+		logged ask a "INSERT INTO orders VALUES (3); $unbuilt" && halt a &&
 		segment=$(find "$repository/other" -name "$segment-*") && mv "$segment" "$work/segment" &&
 		no_copy 'the archive has a gap' '' && mv "$work/segment" "$segment" &&
-		command=$copy boot d && attempt d pgr wait -D copy && gives 3 orders d 5440 && end_copy
+		command=$copy boot d && attempt d pgr wait -D copy && gives 3 orders d 5440 &&
+		says d 'building index public.orders_id_idx' && end_copy
 }
-step "the latest state has the last commit, and a gap in the archive is an error" latest
+step "the latest state has the last commit and all indexes, and a gap in the archive is an error" latest
 
 echo '# commands of the operator, on all machines together:'
 sed 's/^/# /' "$work/counts"

@@ -59,13 +59,16 @@ pub fn invalid(
     member: impl std::fmt::Display,
     database: &mut Connection,
 ) -> libpq::Result<Vec<String>> {
-    let describe = |row: &Row| {
-        format!(
-            "index {} is not valid on member {member}, which tries to build it again",
-            row.text(0)
-        )
+    let describe = |index| {
+        format!("index {index} is not valid on member {member}, which tries to build it again")
     };
-    Ok(database.query(SET_ASIDE)?.iter().map(describe).collect())
+    Ok(set_aside(database)?.into_iter().map(describe).collect())
+}
+
+/// The names of the indexes of a database that its server has set aside, as SQL takes them.
+pub fn set_aside(database: &mut Connection) -> libpq::Result<Vec<String>> {
+    let rows = database.query(SET_ASIDE)?;
+    Ok(rows.iter().map(|row| row.text(0).to_owned()).collect())
 }
 
 fn search(snapshot: &mut Connection, sql: &str) -> libpq::Result<Vec<Row>> {

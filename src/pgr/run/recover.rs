@@ -16,7 +16,8 @@ use super::watch::Watch;
 use crate::drain;
 use crate::new_member::during;
 use crate::target::Target;
-use local_group::Result;
+use local_group::libpq::{self, Connection};
+use local_group::{Result, indexes};
 use pgr_core::datadir::auto_conf;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -74,7 +75,35 @@ impl Recovery<'_> {
         server.until_gone(&options.data.join("recovery.signal"))?;
         let step = "logging in to the restored server, for which POSTGRES_USER and \
                     POSTGRES_PASSWORD must be those of the old group";
-        way.check(&mut server.session_or_refusal()?.map_err(during(step))?)?;
+        let mut session = server.session_or_refusal()?.map_err(during(step))?;
+        way.check(&mut session)?;
+        build_indexes(&mut session).map_err(during("looking for unbuilt indexes"))?;
         server.stop()
     }
+}
+
+/// A member that is behind builds large indexes after later commits. So its backup can lack an
+/// index that the group had at the target.
+fn build_indexes(session: &mut Connection) -> libpq::Result<()> {
+    let open = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
+    for row in session.query(open)? {
+        let name = row.text(0);
+        let mut database = match Connection::open(&session.same_server().with("dbname", name)) {
+            Ok(database) => database,
+            Err(error) => {
+                say(&format!(
+                    "warning: the indexes of database {name} are not checked: {error}"
+                ));
+                continue;
+            }
+        };
+        for index in indexes::set_aside(&mut database)? {
+            say(&format!("building index {index} of database {name}"));
+            database.execute("SET statement_timeout = 0")?;
+            if let Err(error) = database.execute(&format!("REINDEX INDEX {index}")) {
+                say(&format!("warning: index {index} stays invalid: {error}"));
+            }
+        }
+    }
+    Ok(())
 }
