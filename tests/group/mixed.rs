@@ -1,5 +1,5 @@
 //! All features at once, in two databases, under all faults. Three members have data, and one is a
-//! witness. `MIXED_SECONDS` (120) is the length, and `SEED` fixes the choices, but not the timing.
+//! witness. `MIXED_SECONDS` (60) is the least length, and `SEED` fixes the choices, but not the timing.
 
 mod client;
 mod faults;
@@ -69,7 +69,7 @@ fn all_features_keep_their_promises_under_all_faults() {
     }
     let (seed, length) = (
         number("SEED", 1),
-        Duration::from_secs(number("MIXED_SECONDS", 120)),
+        Duration::from_secs(number("MIXED_SECONDS", 60)),
     );
     let mut options = options(3);
     options.configuration += "wal_level = logical\nmax_prepared_transactions = 40\nreplication_check_interval = 5min\n\

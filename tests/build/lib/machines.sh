@@ -140,6 +140,7 @@ url='postgresql://postgres@10.0.0.1,10.0.0.2,10.0.0.3/app?target_session_attrs=r
 writes='n=0 last=${EPOCHREALTIME/./}
 while [ ! -e stop ]; do
 	n=$((n + 1))
+	sleep 0.05 # Without a pause, its logins take a whole core.
 	timeout 10 psql -Xq "$0" -c "INSERT INTO items VALUES ($n)" 2>>errors || continue
 	now=${EPOCHREALTIME/./}
 	echo $n $(((now - last) / 1000)) >>acknowledged
