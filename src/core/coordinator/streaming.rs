@@ -154,7 +154,8 @@ impl Dispatch {
         let counted = &fragments.counted;
         let ordered = fragments.places.len() as u32;
         let number = ordered - 1;
-        if self.streamed.insists && begins_schema_change(&bytes) {
+        let is_known = self.streamed.schema_changes.contains(&first);
+        if self.streamed.insists && !is_known && begins_schema_change(&bytes) {
             self.streamed.schema_changes.insert(first);
         }
         if let Some(awaited) = self.streamed.awaited.get_mut(&first) {
