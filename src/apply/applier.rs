@@ -124,7 +124,7 @@ impl<'t> Applier<'t> {
         transaction::next_command()
     }
 
-    /// Likewise, but only if this applier has written something.
+    /// Makes the snapshot show this applier's writes, if it has made any since the last time.
     pub(super) fn show_written(&mut self) -> Result<()> {
         if self.written { self.show() } else { Ok(()) }
     }

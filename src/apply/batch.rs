@@ -30,8 +30,8 @@ use std::ffi::CStr;
 /// A batch takes no more changesets once their entries have so many bytes. They are all
 /// decompressed at once.
 const ENTRIES_BYTES_MAX: usize = 4 << 20;
-/// Likewise with so many that depend on others in it. Each may add a version of the same row, which
-/// all later ones must pass, because none is pruned before the commit.
+/// A batch takes at most so many changesets that depend on others in it. Each may add a version of
+/// the same row, which all later ones must pass, because none is pruned before the commit.
 const DEPENDENT_MAX: usize = 32;
 
 impl Helper {

@@ -89,8 +89,8 @@ fn asked(index: u32) -> Option<Gid> {
         .asked(Subject::IndexWanted(membership::number(), index))
 }
 
-/// Likewise at server start. A crash can have come between a build and the answer about it. The
-/// provider of a copy can have been in the middle of a build.
+/// Resumes the work on unfinished indexes at server start. A crash can have come between a build
+/// and the answer about it. The provider of a copy can have been in the middle of a build.
 pub(super) fn go_on_after_start(is_copy: bool) -> Result<()> {
     if is_copy {
         rebuild::build_again()?;

@@ -234,7 +234,8 @@ impl Applier<'_> {
         self.find_written(oid, identity)
     }
 
-    /// Likewise for a row that the snapshot has not shown so far.
+    /// Finds a row that the snapshot has not shown so far, by making it show this applier's writes.
+    /// Puts the row into the table's `found` slot, or fails if it is missing.
     pub(super) fn find_written(&mut self, oid: u32, identity: &TupleBytes) -> Result<()> {
         if self.written {
             self.show_written()?;

@@ -14,7 +14,7 @@ use crate::pg::relation;
 
 /// With so many bytes of entries, all of them are inserted.
 const BYTES_MAX: usize = 4 << 20;
-/// Likewise with entries for so many indexes.
+/// Once entries wait for so many indexes, all of them are inserted.
 const LISTS_MAX: usize = 256;
 
 /// The waiting entries of one helper. Their indexes must stay open.

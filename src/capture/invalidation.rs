@@ -87,7 +87,7 @@ pub fn relation(oid: u32, persistence: u8) -> Result<()> {
     send(SchemaStep::Invalidate { relation: Oid(oid) })
 }
 
-/// Likewise for what logical decoding has cached.
+/// Captures that what logical decoding has cached about a relation is void.
 pub fn decoding(oid: u32) -> Result<()> {
     let relation = Oid(oid);
     send(match shmem::group().all_run(Release::V0_4) {

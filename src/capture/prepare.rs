@@ -26,7 +26,8 @@ use std::collections::BTreeSet;
 /// The last field of the advisory lock that stands for a row which a prepared transaction has
 /// locked and not written. Helpers know no such row, but only its key.
 const LOCKED_ROW: u16 = 9800;
-/// The same for the lock by which sessions wait for a prepared transaction whose GID they know.
+/// The last field of the advisory lock by which sessions wait for a prepared transaction whose GID
+/// they know.
 const PREPARED_GID: u16 = 9802;
 
 /// Lists the locks that all members are to hold for the transaction, and adds keys for those of

@@ -62,7 +62,8 @@ pub fn read(oid: u32) -> Result<Option<Named>> {
     }))
 }
 
-/// Likewise, and keeps renames away until the transaction ends. It waits for one that is open.
+/// Returns the present name of a role, if it exists, and keeps renames away until the transaction
+/// ends. Waits for a rename that is in progress.
 pub fn hold(oid: u32) -> Result<Option<Named>> {
     schema::lock(Object { class: ROLES, oid }, ACCESS_SHARE)?;
     read(oid)

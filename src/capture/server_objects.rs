@@ -139,7 +139,8 @@ pub(super) fn of_row(catalog: Handle, tuple: Tuple) -> Result<Vec<Object>> {
     Ok(objects)
 }
 
-/// The same with those that every server has.
+/// Returns the roles and tablespaces that a row of a catalog refers to, in the order of the
+/// columns, including those that every server has.
 pub(super) fn all_of_row(catalog: Handle, tuple: Tuple) -> Result<Vec<Object>> {
     let (mut objects, mut seen) = (Vec::new(), HashSet::new());
     replace(&mut Values::of(catalog, tuple), |object, _| {

@@ -30,7 +30,7 @@ pub fn refused(what: &str) -> PgError {
     .hint("Look at the setting session_replication_role, or change an unlogged table.")
 }
 
-/// The same error, for rows of a table.
+/// The error for a trigger that a helper fires and that tries to change a replicated table.
 pub fn refused_table(name: &str) -> PgError {
     refused(&format!("change table \"{name}\""))
 }

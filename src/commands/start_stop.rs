@@ -474,7 +474,8 @@ impl MembershipGuard {
         self.request_unless(message, what, || false).map(drop)
     }
 
-    /// The same. Returns false as soon as no answer can come.
+    /// Sends a request to the coordinator and waits for the answer. Returns false as soon as
+    /// `is_hopeless` says that none can come.
     fn request_unless(
         &self,
         message: ToCoordinator,

@@ -150,7 +150,8 @@ pub const PREPARED_ROW_LOCKS_MAX: usize = 48;
 
 /// How long the keys of a transaction stay pinned while it commits on foreign servers.
 pub const FOREIGN_COMMIT_TICKS: u32 = 300;
-/// The same in µs of the time of day, for the changesets of release 0.3.0.
+/// How long a commit on foreign servers keeps its keys pinned, in µs of the time of day. This is
+/// for the changesets of release 0.3.0.
 pub const FOREIGN_COMMIT_MICROS: i64 = 30_000_000;
 /// Size of the key in the file of the group secret.
 pub const SECRET_BYTES: usize = 32;
@@ -201,7 +202,7 @@ pub const FRAME_WHOLE_BYTES_MAX: usize = CHECKPOINT_BYTES_MAX + LOG_RECORD_BYTES
 /// Maximum number of proposed entries that are not committed. While there are as many, the leader
 /// collects messages for the next entry.
 pub const PIPELINE_ENTRIES_MAX: u64 = 64;
-/// Likewise for their bytes. The last entry may exceed it.
+/// Maximum bytes of proposed entries that are not committed. The last entry may exceed it.
 pub const PIPELINE_BYTES_MAX: usize = 16 << 20;
 /// Maximum payload of a member's own messages that are not delivered.
 pub const OUTBOX_BYTES_MAX: usize = 2 * CHANGESET_BYTES_MAX;
@@ -209,7 +210,8 @@ pub const OUTBOX_BYTES_MAX: usize = 2 * CHANGESET_BYTES_MAX;
 pub const PROPOSALS_BYTES_MAX: usize = 4 * CHANGESET_BYTES_MAX;
 /// Bytes of log entries that stay in memory for members that lag.
 pub const LOG_CACHE_BYTES_MAX: usize = 64 << 20;
-/// Likewise while this member knows of none that lags. It may become the leader.
+/// Bytes of log entries that stay in memory while this member knows of no member that lags. It may
+/// become the leader.
 pub const LOG_CACHE_BYTES_MIN: usize = 2 << 20;
 /// A follower starts an election after this many ticks of silence, or up to twice as many, at
 /// random.
@@ -232,7 +234,7 @@ pub const SEQUENCE_STOCKS_MAX: usize = 4096;
 /// A member relies on its read lease, and hands out values of sequences, for so long after it has
 /// asked for a read barrier.
 pub const READ_LEASE: Duration = Duration::from_millis(400);
-/// Likewise, sessions keep advisory locks for so long.
+/// A member's sessions keep advisory locks for so long after it has asked for a read barrier.
 pub const ADVISORY_LEASE: Duration = Duration::from_secs(5);
 /// Those on the home of advisory locks keep them for so long, with the new defaults.
 pub const HOME_ADVISORY_LEASE: Duration = Duration::from_millis(2400);
@@ -244,7 +246,7 @@ pub const ADVISORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 pub const REVOKE_TICKS: u32 = 3;
 /// A member loses its locks after so many ticks of silence.
 pub const EXPEL_TICKS: u32 = 30;
-/// Likewise if its connection is gone.
+/// A member whose connection is gone loses its locks after so many ticks of silence.
 pub const EXPEL_DOWN_TICKS: u32 = 10;
 /// A relation gets a new home at most once in so many ticks.
 pub const MOVE_TICKS: u64 = 20;

@@ -9,7 +9,7 @@ use crate::worker::ahead;
 #[unsafe(no_mangle)]
 pub static mut pgr_looks_ahead: bool = false;
 
-/// Likewise.
+/// This process's round trips to other members so far, and the time spent in them.
 #[unsafe(no_mangle)]
 pub static mut pgr_trips: sys::PgrTrips = sys::PgrTrips {
     count: 0,

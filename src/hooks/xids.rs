@@ -8,7 +8,7 @@ use crate::worker::{ctids, xids};
 #[unsafe(no_mangle)]
 pub static mut pgr_knows_of_xids: bool = false;
 
-/// Likewise for ranges of `ctid`.
+/// The session has had its warning about ranges of `ctid`.
 #[unsafe(no_mangle)]
 pub static mut pgr_knows_of_ctids: bool = false;
 

@@ -34,7 +34,7 @@ pub fn send(requests: Vec<Request>) -> Result<Gid> {
     sent.verdict()?.ok_or_else(unknown)
 }
 
-/// The same once this member has applied them.
+/// Sends these requests to the group, and returns their GID once this member has applied them.
 pub fn make(requests: Vec<Request>) -> Result<Gid> {
     let gid = send(requests)?;
     if !barrier::await_visible(gid)? {

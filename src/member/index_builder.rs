@@ -37,7 +37,7 @@ pub fn begin(database: u32) -> Result<()> {
     go_on()
 }
 
-/// The same for all databases that wait for it, if there are any.
+/// If any database has indexes waiting, starts the process that builds them, or wakes it.
 pub fn go_on() -> Result<()> {
     if shmem::applied()
         .databases

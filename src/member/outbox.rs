@@ -58,7 +58,7 @@ impl Outbox {
         self.send_answers();
     }
 
-    /// The same, but the worker is woken with the others at the end of the turn.
+    /// Queues an answer for a worker, which is woken with the others at the end of the turn.
     pub fn answer_soon(&mut self, to: SlotNo, message: ToWorker) {
         self.push(to, message);
         self.wake_soon(to);

@@ -363,7 +363,7 @@ pub fn send(content: Content) -> Result<Sent> {
     })
 }
 
-/// Likewise, where the others can do without the message.
+/// Sends all members a message that they can do without. A failure is only logged.
 fn say(content: Content) -> Result<()> {
     if let Err(error) = send(content) {
         let text = content.encode();

@@ -42,7 +42,8 @@ pub(super) fn seeds(options: &Options) -> Vec<String> {
     }
 }
 
-/// The same, and then the members that this server has last known.
+/// Addresses at which to look for members: the seeds, and then the members that this server has
+/// last known.
 pub(super) fn all_seeds(options: &Options) -> Vec<String> {
     let mut all = seeds(options);
     let mut known =

@@ -55,7 +55,8 @@ pub fn send(message: Message) -> Result<Sent> {
     })
 }
 
-/// Likewise, where the next question of a keeper makes up for a loss.
+/// Sends a message to all members, and only logs a failure. This is for messages whose loss the
+/// next question of a keeper makes up for.
 pub fn say(message: Message) -> Option<Sent> {
     let log = |error: &_| {
         let text = format!("could not tell the group of an exported snapshot: {error}");

@@ -285,13 +285,13 @@ pub fn set_reserves(reserves: bool) {
     unsafe { sys::pgr_reserves = reserves };
 }
 
-/// Likewise, if the session tries a transaction again that lost.
+/// Sets whether the next transaction, a retry, waits to see what an earlier try lost against.
 pub fn set_awaits_winner(awaits: bool) {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_awaits_winner = awaits };
 }
 
-/// Likewise, while the session waits for a GID that a client has named.
+/// Sets whether the session's snapshots wait for the GID in `replication_read_after`.
 pub fn set_reads_after(reads: bool) {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_reads_after = reads };

@@ -109,7 +109,7 @@ impl Background {
         })
     }
 
-    /// The same, and waits for its end.
+    /// Starts a process for this background worker and waits for its end.
     pub fn run(self, argument: u32) -> Result<bool> {
         // SAFETY: as above.
         guard::call(false, |out, e| unsafe {

@@ -50,7 +50,7 @@ impl Row {
         CStr::from_bytes_until_nul(&self.0.name).unwrap_or_default()
     }
 
-    /// The same, for messages and for comparisons with ASCII.
+    /// The first column of type `name` as lossy UTF-8, for messages and comparisons with ASCII.
     #[must_use]
     pub fn name(&self) -> String {
         self.raw_name().to_string_lossy().into_owned()

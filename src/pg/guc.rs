@@ -351,7 +351,7 @@ pub enum Reads {
     Before,
     /// What the member has promised under its read lease.
     Fresh,
-    /// The same if the group locks across members, and otherwise nothing.
+    /// Statements wait as with `Fresh` if the group locks across members, and otherwise not at all.
     Auto,
 }
 

@@ -92,7 +92,7 @@ pub fn hash(function: HashProc, collation: u32, value: sys::Datum, seed: u64) ->
     Ok(out)
 }
 
-/// The same for an integer of any size.
+/// Hashes an integer of any size with this seed.
 #[must_use]
 pub fn hash_integer(value: i64, seed: u64) -> u64 {
     // SAFETY: plain integers; the function raises no error.

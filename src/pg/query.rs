@@ -14,8 +14,8 @@ pub fn system(sql: &CStr) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_system_sql(sql.as_ptr(), e) })
 }
 
-/// Likewise for several statements. If one of them fails, none has an effect, and the transaction
-/// can go on.
+/// Runs several statements that change the system's own objects. If one of them fails, none has an
+/// effect, and the transaction can go on.
 pub fn system_apart(sql: &str) -> Result<()> {
     let sql = c_string(sql)?;
     // SAFETY: a C string.
@@ -27,8 +27,9 @@ pub fn first(sql: &str) -> Result<Option<String>> {
     first_of(sql, None)
 }
 
-/// The same for a query that reads a user's `table`. The planner evaluates the constant parts of
-/// its indexes and statistics, and does that with the rights of its owner.
+/// Returns the first column of a query's first row as text, or `None` for no row or a null. If the
+/// query reads a user's `table`, the planner evaluates the constant parts of its indexes and
+/// statistics, and does that with the rights of its owner.
 pub fn first_of(sql: &str, table: Option<u32>) -> Result<Option<String>> {
     let sql = c_string(sql)?;
     let text = guard::call(std::ptr::null(), |out, e| {

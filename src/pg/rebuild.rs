@@ -27,7 +27,7 @@ pub enum Unfinished {
     Aside,
     /// It is new, and all members build it. It becomes valid on all together.
     New,
-    /// Likewise, and it is built here.
+    /// The index is new and is built here already. It becomes valid on all members together.
     Built,
 }
 

@@ -27,7 +27,7 @@ pub struct CurrentOrigin {
 }
 
 impl CurrentOrigin {
-    /// The same data, for the changeset.
+    /// Returns this origin as an entry for the changeset.
     pub fn entry(&self) -> ReplOrigin<'_> {
         ReplOrigin {
             name: &self.name,

@@ -201,13 +201,13 @@ pub fn invalidate(relation: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_relcache_invalidate(relation, e) })
 }
 
-/// Likewise for logical decoding.
+/// Invalidates what logical decoding has cached about a relation.
 pub fn invalidate_decoding(relation: u32) -> Result<()> {
     // SAFETY: a plain integer.
     guard::call0(|e| unsafe { sys::pgr_shim_relsync_invalidate(relation, e) })
 }
 
-/// Likewise for the cached rows of a catalog.
+/// Invalidates the cached rows of a catalog.
 pub fn invalidate_catalog(catalog: u32) -> Result<()> {
     // SAFETY: a plain integer.
     guard::call0(|e| unsafe { sys::pgr_shim_catalog_invalidate(catalog, e) })

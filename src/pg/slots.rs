@@ -172,7 +172,8 @@ pub fn delete_stored(tag: u32, name: &CStr) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_delete_stored_slot(tag, name.as_ptr(), e) })
 }
 
-/// Likewise for the process that copies a slot. Must be called outside of transactions.
+/// Starts the process that copies a slot, and returns whether it could. Must be called outside of
+/// transactions.
 pub fn start_copier(database: u32, slot: Gid) -> Result<bool> {
     // SAFETY: the keeper may register workers.
     guard::call(false, |out, e| unsafe {

@@ -25,7 +25,7 @@ pub fn connect(connection: &str) -> Result<Connection> {
     connect_by(&parse(connection)?, Connection::open)
 }
 
-/// The same with another way to open the connection.
+/// Connects by calling `open`. On a terminal, it asks for a password that is missing.
 pub fn connect_by(
     conninfo: &Conninfo,
     open: fn(&Conninfo) -> libpq::Result<Connection>,
@@ -59,7 +59,7 @@ pub fn alter(connection: &str, action: &str) -> Result<()> {
     alter_at(&mut connect(connection)?, action)
 }
 
-/// The same in an open session.
+/// Runs ALTER DATABASE with this action for a member's replicated database, in an open session.
 pub fn alter_at(member: &mut Connection, action: &str) -> Result<()> {
     let failed = |e| LocalGroupError::new(format!("running {action}"), e);
     let name = "SELECT quote_ident(database) FROM pg_stat_get_replication_group()";

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// How long the other members may take to answer.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a search in each of their databases.
+/// How long the other members may take to search each of their databases.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints the group as one member knows it.
@@ -86,7 +86,8 @@ fn invalid_indexes(member: &mut Connection, report: &Report) -> Vec<String> {
     scope::in_all(member, look).unwrap_or_default()
 }
 
-/// Likewise for the other members, as far as they are found as `pgr verify` finds them.
+/// The indexes that the other members can't use, although the group has them. It finds these
+/// members as `pgr verify` does.
 fn invalid_on_others(ways: &Ways, report: &Report) -> Vec<String> {
     let ask = |member: &mut Connection, own: &Report| Ok(invalid_indexes(member, own));
     let answers = ways.ask_others(report, SEARCH_TIMEOUT, ask);

@@ -56,8 +56,9 @@ impl Target {
         })
     }
 
-    /// The same, but `POSTGRES_PASSWORD` also completes a string that names the superuser and no
-    /// host. A container has that variable, and other members ask for a password.
+    /// Makes a target as `new` does, but `POSTGRES_PASSWORD` also completes a connection string
+    /// that names the superuser and no host. A container has that variable, and other members ask
+    /// for a password.
     pub fn with_password(data: Option<PathBuf>, connection: Option<&str>) -> Result<Target> {
         let mut target = Target::new(data, connection)?;
         if target.conninfo.get("user") == Some(&environment::superuser()?)

@@ -169,8 +169,9 @@ pub fn abandon() {
     leave_to_helper();
 }
 
-/// The same for a transaction that keeps its locks, because it is prepared. The phase changes
-/// first. So a coordinator that starts meanwhile either sees the phase or gets the message.
+/// Tells the coordinator that this process won't commit its multicast, but keeps the locks, as a
+/// prepared transaction must. The phase changes first. So a coordinator that starts meanwhile
+/// either sees the phase or gets the message.
 pub fn leave_to_helper() {
     if phase() == Phase::Certified {
         set_phase(Phase::Replaced);

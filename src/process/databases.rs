@@ -102,7 +102,7 @@ pub fn any() -> Option<u32> {
     any_but(0)
 }
 
-/// The same if the work is to drop or rename the database `oid`.
+/// A replicated database other than `oid`, for work that drops or renames the database `oid`.
 #[must_use]
 pub fn any_but(oid: u32) -> Option<u32> {
     // Earlier releases expect number 0. The processes of a template are ended for each copy.
@@ -247,7 +247,8 @@ pub fn store() -> Result<()> {
     })
 }
 
-/// The same where the file may stay behind. DROP DATABASE must work on a disk that is full.
+/// Writes the list of replicated databases to its file, and only warns if that fails. DROP DATABASE
+/// must work on a disk that is full.
 pub fn store_or_warn() {
     if let Err(error) = store() {
         elog::log(sys::WARNING, &error.message());

@@ -19,7 +19,7 @@ pub fn is_stalled() -> bool {
     })
 }
 
-/// Likewise, or whether its last write has failed.
+/// Whether a disk is stalled, or its last write has failed.
 #[must_use]
 pub fn takes_no_writes() -> bool {
     is_stalled() || shmem::reports().disks.errno.load(Ordering::Relaxed) != 0

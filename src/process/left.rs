@@ -71,7 +71,8 @@ pub fn check_locks() -> Result<()> {
     Err(refusal("grants no locks", "know what is locked"))
 }
 
-/// Likewise for a lock of rows or of a table. With local locks, these never excluded other members.
+/// Refuses a lock of rows or of a table in a database that has left its group, unless locks were
+/// local. Those never excluded other members.
 pub fn check_data_locks() -> Result<()> {
     if shmem::lock_state().was_on() {
         check_locks()

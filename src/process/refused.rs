@@ -11,7 +11,8 @@ pub fn prepare(what: &str) -> PgError {
     .hint("Use COMMIT: a commit is atomic on all members of the group.")
 }
 
-/// The same for what is refused only while the group can't prepare the transaction.
+/// The error for PREPARE TRANSACTION after the transaction has done something that is refused only
+/// while the group can't prepare it.
 pub fn prepare_alone(what: &str) -> PgError {
     prepare(what).detail("Not all members of the replication group can prepare it now, or it has a replication origin.")
 }

@@ -129,7 +129,7 @@ impl Wait {
         self.run(look, guard::check_interrupts)
     }
 
-    /// Likewise for a condition. Returns whether that has come true.
+    /// Waits until a condition is true. Returns false if it gives up. A cancel is an error.
     pub fn until(self, mut is_true: impl FnMut() -> Result<bool>) -> Result<bool> {
         Ok(self.find(|| Ok(is_true()?.then_some(())))?.is_some())
     }
@@ -140,7 +140,8 @@ impl Wait {
         found
     }
 
-    /// Likewise for a condition.
+    /// Waits until a condition is true, and returns false if it gives up. Raises nothing:
+    /// interrupts stay pending.
     pub fn until_quietly(self, mut is_true: impl FnMut() -> bool) -> bool {
         self.find_quietly(|| is_true().then_some(())).is_some()
     }

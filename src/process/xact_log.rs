@@ -76,7 +76,7 @@ pub fn before_prepare(message: Option<Message>) -> Result<()> {
     assign(number)
 }
 
-/// Likewise before a prepared transaction is finished.
+/// Notes in the log whether a prepared transaction commits or aborts, before it is finished.
 pub fn before_finish(xid: u32, commits: bool) -> Result<()> {
     let state = match commits {
         true => State::Committed(xid),

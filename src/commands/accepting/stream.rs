@@ -34,7 +34,8 @@ impl Stream {
         self.each_with_xmins(relation, false, memory, |rows, _| take(rows))
     }
 
-    /// Likewise with the `xmin` of each row if that is `wanted`, and otherwise with an empty list.
+    /// Calls `take` with the rows of a relation, piece by piece, and with the `xmin` of each row if
+    /// that is `wanted` (otherwise with an empty list). The memory is reset for each piece.
     pub(super) fn each_with_xmins(
         &self,
         relation: u32,

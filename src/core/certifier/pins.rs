@@ -245,7 +245,8 @@ impl Pinned {
 pub struct Pins {
     /// By the GID of the changeset that made them.
     holders: BTreeMap<Gid, Pinned>,
-    /// The same by their kinds. Each changeset looks at those that commit.
+    /// The GIDs of the holders by kind: prepared transactions by name, and those that commit on
+    /// foreign servers. Each changeset looks at the latter.
     prepared: BTreeMap<Vec<u8>, Gid>,
     committing: BTreeSet<Gid>,
     /// The number of holders of each pin, and the sum of these.

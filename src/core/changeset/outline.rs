@@ -64,7 +64,7 @@ impl Outline {
         }
     }
 
-    /// Likewise its list of fragments.
+    /// The list of fragments in the changeset that ends with these bytes.
     pub(super) fn fragments(self, bytes: &[u8]) -> Result<Option<FragmentList<'_>>, DecodeError> {
         match entry_at(bytes, self.fragments)? {
             None => Ok(None),

@@ -67,7 +67,7 @@ pub enum SchemaStep<'a> {
         /// OID of the relation.
         relation: Oid,
     },
-    /// Likewise what logical decoding has cached.
+    /// What logical decoding has cached about the relation is no longer valid.
     InvalidateDecoding {
         /// OID of the relation.
         relation: Oid,

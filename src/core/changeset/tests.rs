@@ -39,7 +39,7 @@ fn whole(builder: Builder<Vec<u8>>) -> Vec<u8> {
     [head.to_vec(), keys, entries].concat()
 }
 
-/// The same bytes with a valid checksum.
+/// Gives the bytes of a changeset a valid checksum.
 pub(super) fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = crc32fast::hash(&bytes[CHECKSUM.end..]).to_le_bytes();
     bytes[CHECKSUM].copy_from_slice(&crc);

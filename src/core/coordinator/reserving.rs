@@ -54,7 +54,7 @@ pub struct Reserving {
     kept_out: BTreeMap<u32, Vec<Ticket>>,
     /// Age of each reservation in ticks, since this member first saw it.
     ages: BTreeMap<(MemberId, u64), u32>,
-    /// Likewise for the pins of each foreign commit.
+    /// Age of the pins of each foreign commit in ticks, since this member first saw them.
     pin_ages: BTreeMap<Gid, u32>,
 }
 

@@ -47,13 +47,13 @@ impl Chunks {
         }
     }
 
-    /// The same bytes behind a header.
+    /// Puts a header in front of these bytes.
     #[must_use]
     pub fn behind(self, header: impl Into<Bytes>) -> Chunks {
         std::iter::once(header.into()).chain(self).collect()
     }
 
-    /// The same bytes without the first `count`.
+    /// Drops the first `count` bytes.
     #[must_use]
     pub fn skip(self, mut count: usize) -> Chunks {
         let rest = |mut chunk: Bytes| {

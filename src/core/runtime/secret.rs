@@ -87,7 +87,7 @@ pub fn load(path: &Path) -> Result<Vec<Secret>, SecretError> {
     parse(&text)
 }
 
-/// The same from the content of such a file.
+/// Parses the content of a secret file: the secret, and those that are accepted beside it.
 pub fn parse(text: &[u8]) -> Result<Vec<Secret>, SecretError> {
     let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);

@@ -43,7 +43,7 @@ pub struct Site {
     pub dir: PathBuf,
     /// Address on which the server listens.
     pub listen: SocketAddr,
-    /// The same address as the other members use it, `host:port`.
+    /// Address at which the other members reach this server, `host:port`.
     pub address: String,
     /// The group's secret, and certificates.
     pub trust: Trust,

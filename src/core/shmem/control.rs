@@ -206,7 +206,8 @@ pub struct Reports {
     /// 1 while this member runs the subscriptions of its database: it is the leader, and online
     /// (sequentially consistent).
     pub runs_subscriptions: AtomicU32,
-    /// Likewise while it runs the background workers that run on one member only.
+    /// 1 while this member runs the background workers that run on one member only (sequentially
+    /// consistent).
     pub runs_singletons: AtomicU32,
     /// What time it can be, by the clocks of the other members.
     pub time_bounds: super::clock::SharedBounds,

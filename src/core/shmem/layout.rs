@@ -174,7 +174,7 @@ impl Shape {
         }
     }
 
-    /// The same shape with so many bytes for the locks of sessions, beside those for their open
+    /// Returns this shape with so many bytes for the locks of sessions, beside those for their open
     /// requests.
     #[must_use]
     pub fn with_locks(self, bytes: usize) -> Shape {

@@ -40,7 +40,7 @@ pub fn scoped(database: u32) -> impl Fn(Key) -> Key + Clone {
     }
 }
 
-/// The same for the hash of one key of a relation.
+/// Returns what certification makes of the hash of one key of a relation in this database.
 #[must_use]
 pub fn scoped_hash(database: u32, relation: u32, hash: u64) -> u64 {
     salted(salt(database), relation, hash)

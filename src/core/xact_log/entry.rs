@@ -21,7 +21,7 @@ pub enum State {
     Committed(u32),
     /// It has committed without a change. This XID has noted that.
     Empty(u32),
-    /// Likewise, it is rolled back.
+    /// The transaction is rolled back. This XID has noted that.
     Aborted(u32),
 }
 

@@ -203,8 +203,8 @@ impl<S: Store> Log<S> {
         self.count_all(turn, [turn.gid].into_iter(), state)
     }
 
-    /// Likewise for transactions that `xid` commits together. Each is given by its GID and the full
-    /// XID of its rows.
+    /// Counts a number for each of the transactions that `xid` commits together. Each is given by
+    /// its GID and the full XID of its rows.
     pub fn count_together(
         &self,
         group: GroupId,
@@ -297,7 +297,8 @@ impl<S: Store> Log<S> {
         Ok(())
     }
 
-    /// Likewise if it is open. Otherwise its changeset has come first.
+    /// Gives a number its next state if its transaction is still open. Otherwise its changeset has
+    /// come first.
     pub fn end(&self, number: Number, state: State) -> Result<(), S::Error> {
         match self.entry(number)?.state {
             State::Open(_) => self.set(number, state),

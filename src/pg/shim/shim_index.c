@@ -224,8 +224,9 @@ compute(PgrComputer *computer, int which, TupleTableSlot *slot, Datum *values, b
 }
 
 /*
- * Likewise for a row that goes, if the index takes no entries yet.  An error means
- * that it never had one, and may be the reason why the row goes.
+ * Computes an index's expressions for a row that goes, while the index takes no
+ * entries yet.  An error means that the row never had an entry, and may be the
+ * reason why it goes.
  */
 static bool
 compute_if_possible(PgrComputer *computer, int which, TupleTableSlot *slot, Datum *values,

@@ -258,7 +258,10 @@ describe_lock_rows(LockRowsState *state, PgrNode *node)
 	return list_length(node->tables) > 1 || has_many_rows(outerPlanState(state));
 }
 
-/* Likewise. */
+/*
+ * Describes a ModifyTable node.  Returns whether it may take its locks in more than
+ * one request.
+ */
 static bool
 describe_modify_table(ModifyTableState *state, PgrNode *node)
 {

@@ -163,7 +163,7 @@ pgr_shim_is_role_written(Oid role, bool *out, ErrorData **edata)
 	GUARD(*out = is_written(AUTHOID, role));
 }
 
-/* Likewise for a database, at the end of the transaction. */
+/* Has this transaction created or changed the database?  Called at its end. */
 int
 pgr_shim_is_database_written(Oid database, bool *out, ErrorData **edata)
 {

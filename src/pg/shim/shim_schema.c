@@ -321,7 +321,7 @@ find_locked(Relation catalog, HeapTuple identity)
 	}
 }
 
-/* Likewise, in a catalog whose primary key is its first column. */
+/* Finds and locks the row with this OID, in a catalog whose primary key is its first column. */
 static HeapTuple
 find_locked_oid(Relation catalog, Oid oid)
 {

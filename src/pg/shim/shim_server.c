@@ -656,7 +656,10 @@ sql_first_of_table(const char *sql, Oid table, const char **out)
 	table_close(planned_table, NoLock);
 }
 
-/* The same for a query of one table, which is planned with the rights of its owner. */
+/*
+ * Returns the first column of the first row of a query of one table, or NULL.  The
+ * query is planned with the rights of the table's owner.
+ */
 int
 pgr_shim_sql_first_of_table(const char *sql, Oid table, const char **out, ErrorData **edata)
 {

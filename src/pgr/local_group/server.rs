@@ -320,7 +320,7 @@ impl Server {
         })
     }
 
-    /// The same with libpq, for code that also serves members on other machines.
+    /// Connects to a database with libpq, for code that also serves members on other machines.
     pub fn open(&self, database: &str) -> libpq::Result<Connection> {
         let conninfo = Conninfo::parse(Libpq::beside(&self.bin)?, &self.url("postgres"))?;
         let conninfo = conninfo.at_own("127.0.0.1", self.port);

@@ -135,8 +135,8 @@ pub fn wait_online(server: &Server, timeout: Duration) -> Result<()> {
     wait_until(server, &["online"], timeout, |_| false)
 }
 
-/// The same, but a member that drains will do, and one that has failed gets time to repair itself.
-/// `tell` gets its first failure.
+/// Waits until a member is online, draining or drained. One that has failed gets time to repair
+/// itself, and `tell` gets its first failure.
 pub fn wait_started(server: &Server, timeout: Duration, tell: impl FnOnce(&str)) -> Result<()> {
     let mut tell = Some(tell);
     let states = ["online", "draining", "drained"];

@@ -107,7 +107,7 @@ pub fn verify(group: &LocalGroup, timeout: Duration) -> Result<Report> {
     verify_except(group, &[], timeout)
 }
 
-/// The same without the databases that have these names.
+/// Compares the members of a local group, except for the databases named in `skipped`.
 pub fn verify_except(group: &LocalGroup, skipped: &[&str], timeout: Duration) -> Result<Report> {
     let members = |database: Option<&str>| {
         let mut members = Members::default();

@@ -200,7 +200,8 @@ impl Server {
         self.until(|_| self.target.open_any())
     }
 
-    /// The same, but a refused login is final. This is for a server that the user can't reach.
+    /// Waits until the server takes a connection or refuses the login, which is final. This is for
+    /// a server that the user can't reach.
     pub fn session_or_refusal(&self) -> Result<Answer<Connection>> {
         self.poll(|| match self.target.open_any() {
             Err(why) if !REFUSALS.iter().any(|text| why.contains(text)) => Err(why),

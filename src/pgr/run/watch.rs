@@ -138,7 +138,8 @@ impl Watch {
             })
     }
 
-    /// The same when the user says that the files are complete.
+    /// Puts the files into force now, when the user says that they are complete. It reads them
+    /// twice, because a value counts only when two readings in a row have found it.
     pub fn refresh_at_once(&self) {
         self.refresh();
         self.refresh();

@@ -58,7 +58,8 @@ const TUNING: &[&str] = &[
 /// It is in the category of memory, but every member must have room for a prepared transaction.
 const NO_TUNING: &str = "max_prepared_transactions";
 
-/// Likewise for the texts that may be shown. Any other could hold a password, as commands do.
+/// The text settings whose values may be shown, by the beginning of their name or category. Any
+/// other could hold a password, as commands do.
 const HARMLESS_TEXTS: &[&str] = &[
     "Client Connection Defaults",
     "File Locations",

@@ -20,15 +20,15 @@ pub(super) enum Verdict {
     Allowed,
     /// What the statement does to catalogs belongs to this server, or is replicated in another way.
     Apart,
-    /// Likewise, but a changeset can't contain all its effects. So a replay by a helper loses some
-    /// of them.
+    /// The statement's changes to catalogs are not captured, as with `Apart`, but a changeset can't
+    /// contain all its effects. So a replay by a helper loses some of them.
     Local,
     /// The statement names only objects of this session or this member. What it does to others is
     /// captured.
     Temporary,
     /// The statement changes the schema.
     Schema,
-    /// Likewise, in several transactions.
+    /// The statement changes the schema in several transactions.
     InSeveral,
     Refused(&'static str),
 }

@@ -21,7 +21,8 @@ const POSITION_CONTEXT_BYTES: usize = 14;
 /// With so many outputs, further ones wait until these are handled. So a backlog is worked off
 /// within the processor's cache.
 const OUTPUTS_MAX: usize = 256;
-/// Likewise with so many bytes to deliver, which may all be keys to certify.
+/// With so many bytes to deliver, further outputs wait until these are handled. The bytes may all
+/// be keys to certify.
 const OUTPUT_BYTES_MAX: usize = 4 << 20;
 
 impl Node {

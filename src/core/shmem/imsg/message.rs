@@ -378,7 +378,7 @@ impl<Content> ToHelper<Content> {
         }
     }
 
-    /// The same message with its content in another place. `None` if `place` finds no room.
+    /// Copies this message, with its content in another place. `None` if `place` finds no room.
     pub fn place<Placed>(
         &self,
         place: impl FnOnce(&Content) -> Option<Placed>,

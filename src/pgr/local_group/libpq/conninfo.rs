@@ -73,7 +73,7 @@ impl Conninfo {
         self.with(keyword, value)
     }
 
-    /// The same options for one server, whatever its state is.
+    /// Returns these options for connecting to one server, whatever its state is.
     #[must_use]
     pub fn at(&self, host: &str, port: impl ToString) -> Conninfo {
         (self.clone().with("host", host).with("hostaddr", ""))
@@ -81,7 +81,7 @@ impl Conninfo {
             .with("target_session_attrs", "any")
     }
 
-    /// The same for a server on this machine, which need not prove who it is.
+    /// Returns these options for a server on this machine, which need not prove who it is.
     #[must_use]
     pub fn at_own(&self, host: &str, port: u16) -> Conninfo {
         let relaxed = [
