@@ -199,7 +199,8 @@ impl Applier<'_> {
         Ok(any_moved)
     }
 
-    /// Likewise, but scans the whole table, beginning where a row was found last.
+    /// Applies changes to rows that a scan of the whole table meets, beginning where a row was
+    /// found last. Returns whether a row has moved meanwhile.
     fn look_through_table(&mut self, run: &Run<'_>, left: &mut Left) -> Result<bool> {
         let table = self.tables.get(run.relation)?;
         let (slot, mut any_moved) = (table.found, false);
