@@ -1,5 +1,5 @@
 //! All features at once, in two databases, under all faults. Three members have data, and one is a
-//! witness. `MIXED_SECONDS` (60) is the least length, and `SEED` fixes the choices, but not the timing.
+//! witness. `MIXED_SECONDS` (60) is the least length. `SEED` fixes the choices, but not the timing.
 
 mod client;
 mod faults;
