@@ -5,8 +5,8 @@
 //! rows. A run needs one scan of the table. If an index can be used, it needs one index scan for
 //! each distinct search value. A run ends before a change of a row that the run itself may produce.
 //!
-//! A row that was written without a group id has another `xmin` on each member. A second scan takes
-//! any equal row for it.
+//! Rows without a group id count as having one `xmin`. If no equal row has the `xmin` that the
+//! origin has sent, a second scan takes any equal row.
 
 use super::applier::Applier;
 use super::current;
@@ -20,7 +20,7 @@ use crate::pg::scan::TableScan;
 use crate::pg::sys::Datum;
 use crate::pg::tuple::{self, TupleBuffer, check};
 use crate::pg::xact_log;
-use pgr_core::changeset::entry::Update;
+use pgr_core::changeset::entry::{Update, XMIN_OWN};
 use pgr_core::row::image::{self, Values};
 use pgr_core::row::layout::{self, Attr, Span};
 use pgr_core::row::tuple::TupleBytes;
@@ -51,7 +51,7 @@ fn waiting_for(left: &Left, mark: u64, row: Tuple) -> Result<Option<(u64, Option
     if with_xmin.next().is_some() {
         xmin = Some(xact_log::sent_xmin(row)?);
         // Transactions that are committed together get their ids only at that commit.
-        if xmin == Some(0) && current::are_several() {
+        if xmin == Some(XMIN_OWN) && current::are_several() {
             return Err(internal("the xmin of a row without a key is not known yet"));
         }
     }

@@ -68,16 +68,20 @@ pub fn is_locked_exclusively(old: Tuple) -> bool {
     u32::from(unsafe { (*(*old.0).t_data).t_infomask2 }) & sys::HEAP_KEYS_UPDATED != 0
 }
 
+/// What a tuple has in its field `xmin`.
+#[must_use]
+pub fn stored_xmin(tuple: Tuple) -> u32 {
+    // SAFETY: t_data points at the header of a tuple of the heap.
+    unsafe { (*(*tuple.0).t_data).t_choice.t_heap.t_xmin }
+}
+
 /// What a frozen tuple has in its field `xmin`. `None` for any other.
 #[must_use]
 pub fn frozen_xmin(tuple: Tuple) -> Option<u32> {
     const FROZEN: u32 = sys::HEAP_XMIN_COMMITTED | sys::HEAP_XMIN_INVALID;
     // SAFETY: t_data points at the header of a tuple of the heap.
-    unsafe {
-        let header = (*tuple.0).t_data;
-        (u32::from((*header).t_infomask) & FROZEN == FROZEN)
-            .then(|| (*header).t_choice.t_heap.t_xmin)
-    }
+    let flags = u32::from(unsafe { (*(*tuple.0).t_data).t_infomask });
+    (flags & FROZEN == FROZEN).then(|| stored_xmin(tuple))
 }
 
 /// Memory for one heap tuple at a time.

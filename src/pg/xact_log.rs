@@ -3,8 +3,10 @@
 use super::guard::{self, PgError, Result};
 use super::heap::Snapshot;
 use super::relation::Tuple;
-use super::{sys, transaction};
+use super::{group_locks, sys, transaction, tuple};
+use pgr_core::changeset::entry::{XMIN_NONE, XMIN_OWN};
 use pgr_core::shmem::SlotNo;
+use pgr_core::xact_log::id;
 use pgr_core::xact_log::log::{Log, Store, View};
 use std::ops::Range;
 
@@ -114,11 +116,16 @@ pub fn shown_xmin(tuple: Tuple) -> Result<u32> {
     })
 }
 
-/// The `xmin` by which members tell equal rows apart: [`shown_xmin`], or 0 for a row of the current
-/// transaction.
+/// The `xmin` by which members tell equal rows apart: a group id, [`XMIN_OWN`] or [`XMIN_NONE`].
 pub fn sent_xmin(tuple: Tuple) -> Result<u32> {
-    match super::group_locks::is_own_row(tuple) {
-        true => Ok(0),
-        false => shown_xmin(tuple),
+    if group_locks::is_own_row(tuple) {
+        return Ok(XMIN_OWN);
     }
+    let shown = shown_xmin(tuple)?;
+    let is_group_id = match tuple::frozen_xmin(tuple) {
+        // An XID of this member can look like a group id. Its row then takes a second scan.
+        Some(stored) => id::of_xid(stored, LOG.head()?.last).is_some(),
+        None => shown != tuple::stored_xmin(tuple),
+    };
+    Ok(if is_group_id { shown } else { XMIN_NONE })
 }

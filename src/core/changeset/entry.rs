@@ -61,6 +61,11 @@ pub const ENTRY_EXCLUSIVE_INDEXED_UPDATE: u8 = 19;
 /// Kind of an entry: the `xmin` of the row that the next entry changes.
 pub const ENTRY_XMIN: u8 = 20;
 
+/// In place of an `xmin`: the transaction itself has written the row.
+pub const XMIN_OWN: u32 = 0;
+/// In place of an `xmin`: the row was written without a group id.
+pub const XMIN_NONE: u32 = 1;
+
 /// Options of a TRUNCATE, for logical decoding. Their effects are in the changeset anyway.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TruncateOptions {
@@ -155,8 +160,8 @@ pub enum Entry<'a> {
     /// A row that moves to another partition, by its replica identity. Sessions that wait for the
     /// row must not take it for deleted.
     Leave(TupleBytes<'a>),
-    /// Tells equal rows apart: the next entry changes the one with this `xmin`, as sessions with
-    /// group ids see it. 0 stands for the transaction itself.
+    /// Tells equal rows apart: the next entry changes the one with this group id as its `xmin`.
+    /// The value may also be [`XMIN_OWN`] or [`XMIN_NONE`].
     Xmin(u32),
     /// Relations that were truncated by one statement.
     Truncate(Oids<'a>, TruncateOptions),

@@ -165,6 +165,11 @@ fn of_equal_rows_without_a_key_all_members_change_the_same_version() {
         ]
         .map(|sql| group.client(2).execute(&sql, &[]).expect(&sql));
         assert_eq!(counts, [4, 3]);
+        // Of two equal rows, the second one has no group id.
+        group.execute(1, &format!("INSERT INTO {table} VALUES (9)"));
+        run(&mut ids_off, &format!("INSERT INTO {table} VALUES (9)"));
+        let without_id = "v = 9 AND xmin::text::int8 < 1 << 30";
+        group.execute(1, &format!("DELETE FROM {table} WHERE {without_id}"));
         let own = "xmin = pg_current_xact_id()::xid";
         group.execute(
             1,
