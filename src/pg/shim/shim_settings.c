@@ -79,9 +79,12 @@ settings(bool with_privileged)
 
 	for (int i = 0; i < n; i++)
 	{
-		const char	mark[] = {all[i]->context == PGC_SUSET ? PRIVILEGED : '\0', '\0'};
+		/* A library that is not loaded here may need a superuser for its parameter. */
+		bool		is_privileged = all[i]->context == PGC_SUSET ||
+			(with_privileged && (all[i]->flags & GUC_CUSTOM_PLACEHOLDER) != 0 && all[i]->scontext == PGC_SUSET);
+		const char	mark[] = {is_privileged ? PRIVILEGED : '\0', '\0'};
 
-		if (travels(all[i]) && (with_privileged || mark[0] == '\0'))
+		if (travels(all[i]) && (with_privileged || !is_privileged))
 			list = lappend(list, psprintf("%s%s=%s", mark, all[i]->name,
 										  GetConfigOption(all[i]->name, false, false)));
 	}
@@ -98,7 +101,8 @@ pgr_shim_settings(bool with_privileged, List **out, ErrorData **edata)
 
 /*
  * A custom parameter stays defined when its value is gone, and then reads as ''.
- * A session that has never set it reads NULL.
+ * A session that has never set it reads NULL.  Nor may a value stay that this
+ * process has from its database or role: a session sends all that it has.
  */
 static void
 forget_placeholders(void)
@@ -107,8 +111,8 @@ forget_placeholders(void)
 	struct config_generic **all = get_guc_variables(&n);
 
 	for (int i = 0; i < n; i++)
-		if ((all[i]->flags & GUC_CUSTOM_PLACEHOLDER) != 0 &&
-			all[i]->source == PGC_S_DEFAULT && all[i]->stack == NULL)
+		if ((all[i]->flags & GUC_CUSTOM_PLACEHOLDER) != 0 && all[i]->stack == NULL &&
+			(all[i]->source == PGC_S_DEFAULT || all[i]->source >= PGC_S_GLOBAL))
 			RemoveGUCPlaceholder(all[i]);
 	pfree(all);
 }

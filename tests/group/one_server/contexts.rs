@@ -64,7 +64,10 @@ fn every_member_builds_an_index_with_the_settings_of_the_session() {
     group.start(3);
     assert_built_with_settings(&group, "a member that was away");
 
-    // The processes that have worked for those sessions know `test.text`, and this session doesn't.
+    // The processes that have worked for those sessions know `test.text`, and later sessions don't.
+    group.execute(2, "ALTER DATABASE app SET test.text = 'old'");
+    group.execute(2, "REINDEX INDEX CONCURRENTLY i");
+    group.execute(2, "ALTER DATABASE app RESET test.text");
     group.execute(
         2,
         "CREATE FUNCTION unset(int4) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS
@@ -82,6 +85,16 @@ fn every_member_builds_an_index_with_the_settings_of_the_session() {
             assert_eq!(found, "3", "{sql}, on member {member}");
         }
     }
+
+    // The session has not loaded PL/pgSQL when it sets the parameter, and helpers have.
+    group.execute(
+        1,
+        "CREATE FUNCTION twice(id int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS
+        $$ BEGIN RETURN (SELECT 2 * id FROM (SELECT 1 AS id) s); END $$",
+    );
+    let mut client = session(&group, 1, "SET plpgsql.variable_conflict = use_column");
+    run(&mut client, "CREATE INDEX w ON t (twice(id))");
+    run(&mut client, "DROP INDEX w");
 
     group.execute(1, "DELETE FROM t; ALTER DATABASE app SET role = clerk");
     let mut client = session(&group, 2, "SET ROLE NONE");
