@@ -139,7 +139,8 @@ depends_on_rows(Node *node, Walk *walk)
 	/* The test of a SubLink is looked at together with its subquery. */
 	if (IsA(node, Param))
 		return ((Param *) node)->paramkind != PARAM_EXTERN;
-	if (IsA(node, SubPlan) || IsA(node, PlaceHolderVar) || IsA(node, Aggref) || IsA(node, WindowFunc))
+	if (IsA(node, SubPlan) || IsA(node, PlaceHolderVar) || IsA(node, WindowFunc) ||
+		(IsA(node, Aggref) && ((Aggref *) node)->args == NIL))
 		return true;
 	if (IsA(node, Query))
 	{
@@ -179,6 +180,25 @@ is_length(Node *node)
 	}
 }
 
+/* Is this the result of a test?  The test is looked at by itself. */
+static bool
+is_truth_value(Node *node)
+{
+	switch (nodeTag(node))
+	{
+		case T_Var:
+		case T_FuncExpr:
+		case T_OpExpr:
+		case T_DistinctExpr:
+		case T_ScalarArrayOpExpr:
+		case T_RowCompareExpr:
+		case T_NullTest:
+			return exprType(node) == BOOLOID;
+		default:
+			return false;
+	}
+}
+
 /* Is this value made of the ctid of a row of a replicated table? */
 static bool
 has_ctid(Node *node, Walk *walk)
@@ -189,14 +209,12 @@ has_ctid(Node *node, Walk *walk)
 	List	   *columns = NIL;
 
 	/* The least ctid of a table is no place of the row at hand. */
-	if (node == NULL || IsA(node, Query) || IsA(node, PlaceHolderVar) ||
-		IsA(node, Aggref) || IsA(node, WindowFunc) || is_length(node))
+	if (node == NULL || IsA(node, Query) || IsA(node, SubPlan) || IsA(node, PlaceHolderVar) ||
+		IsA(node, Aggref) || IsA(node, GroupingFunc) || IsA(node, WindowFunc) ||
+		is_length(node) || is_truth_value(node))
 		return false;
 	if (!IsA(node, Var))
 		return expression_tree_walker(node, has_ctid, walk);
-	/* The comparison that has made this value is looked at by itself. */
-	if (var->vartype == BOOLOID)
-		return false;
 	if (var->varlevelsup > 0)
 		return walk_outer(has_ctid, var, walk);
 	entry = entry_of(var, walk);
@@ -260,7 +278,8 @@ check_comparison(Node *node, Node *subquery, List *queries)
 	Node	   *left;
 	Node	   *right;
 
-	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcresulttype == BOOLOID)
+	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcresulttype == BOOLOID &&
+		list_length(((FuncExpr *) node)->args) > 1)
 	{
 		List	   *arguments = ((FuncExpr *) node)->args;
 
