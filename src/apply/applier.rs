@@ -29,6 +29,9 @@ pub struct Applier<'t> {
     pub(super) written: bool,
     /// The `xmin` of the next rows, if their origin has inserted them frozen.
     pub(super) frozen_xmin: Option<u32>,
+    /// Of the changesets so far that are committed together, those that get a group id: each GID,
+    /// and the full XID of its rows.
+    pub(super) counted: Vec<(Gid, u64)>,
     /// Changes of sequences that wait for the transaction's turn.
     pub(super) sequences: Vec<(Oid, SequenceChange)>,
     /// The schema change that this transaction makes.
@@ -71,6 +74,7 @@ impl<'t> Applier<'t> {
             memory,
             written: false,
             frozen_xmin: None,
+            counted: Vec::new(),
             sequences: Vec::new(),
             schema: SchemaChange::default(),
             in_order: false,

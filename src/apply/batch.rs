@@ -107,7 +107,6 @@ impl Helper {
         applier.read_ahead_for(run.iter().map(|(request, _)| *request))?;
         let mut xid = transaction::xid()?;
         let needs_xids = run.iter().any(|(_, changeset)| has_group_xid(changeset));
-        let mut counted = Vec::new();
         let mut origin_session: Option<OriginSession> = None;
         let mut entry_applier = EntryApplier::default();
         for ((request, changeset), opened) in run.iter().zip(&opened) {
@@ -116,7 +115,7 @@ impl Helper {
                 xid = transaction::switch_xid()?;
                 applier.catch_up()?;
             }
-            counted.extend(has_group_xid(changeset).then_some((request.gid, xid)));
+            (applier.counted).extend(has_group_xid(changeset).then_some((request.gid, xid)));
             current::apply(request);
             // `depends_on` is only the highest dependency. If that one is in this batch, others may
             // lie before the batch. So wait for everything before it.
@@ -137,6 +136,7 @@ impl Helper {
             entry_applier.apply(opened.entries(), &mut applier, position)?;
         }
         entry_applier.finish(&mut applier)?;
+        let counted = std::mem::take(&mut applier.counted);
         applier.finish()?;
         transaction::end_xids()?;
         xact_log::expect_together(run[run.len() - 1].0.gid, counted);

@@ -17,22 +17,26 @@ use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{self, Outcome};
 use crate::pg::relation::Tuple;
 use crate::pg::scan::TableScan;
+use crate::pg::shmem;
 use crate::pg::sys::Datum;
 use crate::pg::tuple::{self, TupleBuffer, check};
-use crate::pg::xact_log;
-use pgr_core::changeset::entry::{Update, XMIN_OWN};
+use crate::pg::xact_log::{self, LOG};
+use pgr_core::changeset::entry::{Update, XMIN_NONE, XMIN_OWN};
 use pgr_core::row::image::{self, Values};
 use pgr_core::row::layout::{self, Attr, Span};
 use pgr_core::row::tuple::TupleBytes;
 use pgr_core::writeset::hash::Digest;
+use pgr_core::xact_log::id;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Longer values are first compared only by their length. Most of them are compressed or stored out
 /// of line, and a scan should not read them.
 const WHOLE_MAX: usize = 2000;
 
-/// Indexes of the changes that are still to be done, by the digest and `xmin` of the old row.
-type Left = BTreeMap<(u64, Option<u32>), VecDeque<usize>>;
+/// The digest of an old row, and its `xmin` if that matters.
+type Sought = (u64, Option<u32>);
+/// Indexes of the changes that are still to be done.
+type Left = BTreeMap<Sought, VecDeque<usize>>;
 
 /// Lets the changes take any equal row. Returns whether one of them had asked for an `xmin`.
 fn forget_xmins(left: &mut Left) -> bool {
@@ -44,27 +48,49 @@ fn forget_xmins(left: &mut Left) -> bool {
     had_any
 }
 
-/// The key in `left` of changes that may be meant for a row of the heap with this digest.
-fn waiting_for(left: &Left, mark: u64, row: Tuple) -> Result<Option<(u64, Option<u32>)>> {
-    let mut with_xmin = left.range((mark, Some(0))..=(mark, Some(u32::MAX)));
-    let mut xmin = None;
-    if with_xmin.next().is_some() {
-        xmin = Some(xact_log::sent_xmin(row)?);
-        // Transactions that are committed together get their ids only at that commit.
-        if xmin == Some(XMIN_OWN) && current::are_several() {
-            return Err(internal("the xmin of a row without a key is not known yet"));
-        }
-    }
-    let keys = [(mark, xmin), (mark, None)];
-    Ok(keys.into_iter().find(|key| left.contains_key(key)))
-}
-
 /// Digest of a row. Equal rows have equal digests.
 fn mark<'a>(attrs: &[Attr], row: Values<'a>) -> Result<u64> {
     image::digest(Digest::new(), attrs, row, WHOLE_MAX, heap::flat)
 }
 
 impl Applier<'_> {
+    /// Whether the current changeset is one of several that are committed together, and gets no
+    /// group id. Its rows may share their XID with those of the others.
+    fn is_uncounted(&self) -> bool {
+        let last = self.counted.last().map(|(gid, _)| *gid);
+        current::are_several() && last != current::get().map(|cause| cause.gid)
+    }
+
+    /// The `xmin` that the origin has sent if it means this row of the heap.
+    fn xmin_of(&self, row: Tuple) -> Result<u32> {
+        let xmin = xact_log::sent_xmin(row)?;
+        if xmin != XMIN_OWN || !current::are_several() {
+            return Ok(xmin);
+        }
+        let stored = tuple::stored_xmin(row);
+        let writer = self
+            .counted
+            .iter()
+            .position(|(_, xid)| *xid as u32 == stored);
+        Ok(match writer {
+            None => XMIN_NONE,
+            Some(nth) if nth + 1 == self.counted.len() && !self.is_uncounted() => XMIN_OWN,
+            // The current changeset depends on that one, so all before the batch have committed.
+            Some(nth) => {
+                let first = LOG.next_number(shmem::group().id(), self.counted[0].0)?;
+                id::xid(first + nth as u64)
+            }
+        })
+    }
+
+    /// The key in `left` of changes that may be meant for a row of the heap with this digest.
+    fn waiting_for(&self, left: &Left, mark: u64, row: Tuple) -> Result<Option<Sought>> {
+        let mut with_xmin = left.range((mark, Some(0))..=(mark, Some(u32::MAX)));
+        let xmin = with_xmin.next().map(|_| self.xmin_of(row)).transpose()?;
+        let keys = [(mark, xmin), (mark, None)];
+        Ok(keys.into_iter().find(|key| left.contains_key(key)))
+    }
+
     /// Adds a change of a row without an identity to the run. The run may be applied first.
     pub(super) fn change_whole<'c>(
         &mut self,
@@ -73,7 +99,11 @@ impl Applier<'_> {
         change: Change<'c>,
         run: &mut Run<'c>,
     ) -> Result<()> {
-        let (memory, xmin) = (self.memory, run.next_xmin.take());
+        let xmin = match run.next_xmin.take() {
+            Some(XMIN_OWN) if self.is_uncounted() => Some(XMIN_NONE),
+            xmin => xmin,
+        };
+        let memory = self.memory;
         memory.reset();
         let (table, mut spans) = (self.tables.get(oid)?, Vec::new());
         check(&table.attrs, &old, &mut spans)?;
@@ -229,9 +259,11 @@ impl Applier<'_> {
             let mut spans = Vec::new();
             let stored = heap::slot_tuple(table.found)?;
             let row = found_row(table, stored, &mut spans)?;
-            let Some(key) = waiting_for(left, mark(&table.attrs, row)?, stored)? else {
+            let mark = mark(&table.attrs, row)?;
+            let Some(key) = self.waiting_for(left, mark, stored)? else {
                 return Ok(None);
             };
+            let table = self.tables.get(run.relation)?;
             let waiting = left.entry(key).or_default();
             let mut theirs = Vec::new();
             let mut which = None;

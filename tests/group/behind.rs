@@ -78,6 +78,12 @@ fn what_waits_is_applied_together_and_ends_the_same() {
         }
     });
     assert!(group.assert_identical() > 200);
+    let versions = "SELECT string_agg(v || ':' || xmin, ' ' ORDER BY v, xmin::text) FROM keyless";
+    let [origin, late] = [1, 2].map(|member| {
+        let row = group.client(member).query_one(versions, &[]);
+        row.expect(versions).get::<_, String>(0)
+    });
+    assert_eq!(origin, late);
     assert!(transactions > 700, "{transactions}");
     // Not one by one; how many together depends on who was faster. Those that were given up count
     // twice.

@@ -227,6 +227,13 @@ impl<S: Store> Log<S> {
         Ok(())
     }
 
+    /// The number that this GID is going to get. All earlier GIDs must have had their turn.
+    pub fn next_number(&self, group: GroupId, gid: Gid) -> Result<Number, S::Error> {
+        let head = self.head()?;
+        let again = self.counted_before(head, group, gid)?;
+        Ok(again.unwrap_or(head.last + 1))
+    }
+
     /// Counts `gids`, of which that of the turn is the first. Returns its number.
     fn count_all(
         &self,
