@@ -506,6 +506,29 @@ fn a_wiped_machine_returns_with_the_rules_and_the_parameters_of_the_manual() {
 }
 
 #[test]
+fn an_empty_server_without_room_for_prepared_transactions_has_it_at_its_next_start() {
+    let mut options = support::options(1);
+    options.configuration += "max_prepared_transactions = 2\n";
+    let mut group = support::group_with("configuration-room", options, "CREATE TABLE t ()");
+    group.execute(
+        1,
+        "ALTER SYSTEM SET max_prepared_transactions = 2 FOR GROUP",
+    );
+    group.execute(
+        1,
+        "BEGIN; INSERT INTO t DEFAULT VALUES; PREPARE TRANSACTION 'p'",
+    );
+    let empty = empty_server(&mut group, "max_prepared_transactions = 0\n");
+    // It may have ended before pg_ctl has seen it.
+    drop(empty.start(TIMEOUT));
+    wait_for(TIMEOUT, || empty.pid().is_none().then_some(())).expect("it ends");
+    assert!(empty.log_tail(20).contains("max_prepared_transactions"));
+    group.start(empty.number);
+    group.execute(empty.number, "COMMIT PREPARED 'p'");
+    assert_eq!(group.assert_identical(), 1);
+}
+
+#[test]
 fn rules_for_oauth_keep_their_validator() {
     let group = support::group("configuration-oauth", 1, "");
     let rules = "host all postgres all trust\nhost all all all oauth issuer=\"https://a\" scope=s";
