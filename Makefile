@@ -18,7 +18,7 @@ demo: setup ## three members under pgbench, verified to be identical
 test: pg-check ## a test of each mechanism: units, simulation, real groups, the data of earlier releases
 	scripts/test
 
-test-more: pg-check ## all other tests: the rest of the groups, PostgreSQL's suites, other software, upgrades
+test-more: pg-check ## the other tests: the rest of the groups, PostgreSQL's suites, other software, upgrades
 	scripts/test --more
 
 test-quick: pg-check ## unit tests, and a choice of those with real groups
