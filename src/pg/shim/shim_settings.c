@@ -81,7 +81,8 @@ settings(bool with_privileged)
 	{
 		/* A library that is not loaded here may need a superuser for its parameter. */
 		bool		is_privileged = all[i]->context == PGC_SUSET ||
-			(with_privileged && (all[i]->flags & GUC_CUSTOM_PLACEHOLDER) != 0 && all[i]->scontext == PGC_SUSET);
+			(with_privileged && (all[i]->flags & GUC_CUSTOM_PLACEHOLDER) != 0 &&
+			 (all[i]->scontext == PGC_SUSET || all[i]->scontext == PGC_SU_BACKEND));
 		const char	mark[] = {is_privileged ? PRIVILEGED : '\0', '\0'};
 
 		if (travels(all[i]) && (with_privileged || !is_privileged))

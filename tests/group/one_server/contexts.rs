@@ -1,6 +1,6 @@
 //! Work that other members do for a session has that session's settings, and no role of a database.
 
-use super::{await_any, code, on_each, run, session, text, three};
+use super::{await_any, code, log_in, on_each, run, session, text, three};
 use local_group::server::StopMode;
 use std::process::Command;
 use support::{TestGroup, bin_dir};
@@ -92,9 +92,16 @@ fn every_member_builds_an_index_with_the_settings_of_the_session() {
         "CREATE FUNCTION twice(id int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS
         $$ BEGIN RETURN (SELECT 2 * id FROM (SELECT 1 AS id) s); END $$",
     );
-    let mut client = session(&group, 1, "SET plpgsql.variable_conflict = use_column");
-    run(&mut client, "CREATE INDEX w ON t (twice(id))");
-    run(&mut client, "DROP INDEX w");
+    let setting = "plpgsql.variable_conflict=use_column";
+    let options = format!("dbname=app options='-c {setting}'");
+    for mut client in [
+        log_in(&group, 1, &options).expect("a session"),
+        session(&group, 1, &format!("SET {setting}")),
+    ] {
+        run(&mut client, "CREATE INDEX w ON t (twice(id))");
+        // Helpers then compile the function anew.
+        run(&mut client, "DROP INDEX w; ALTER FUNCTION twice COST 2");
+    }
 
     group.execute(1, "DELETE FROM t; ALTER DATABASE app SET role = clerk");
     let mut client = session(&group, 2, "SET ROLE NONE");
