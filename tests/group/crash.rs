@@ -206,6 +206,26 @@ fn a_killed_process_restarts_its_server_only() {
 }
 
 #[test]
+fn a_start_waits_until_the_dead_postmaster_is_reaped() {
+    let group = group("zombie", 1, "");
+    let server = group.member(1).expect("member");
+    server.kill().expect("kill");
+    let mut command = server.account.command("true", &server.data);
+    let mut zombie = command.spawn().expect("a process");
+    let file = server.data.join("postmaster.pid");
+    let text = std::fs::read_to_string(&file).expect("a PID file");
+    let (_, rest) = text.split_once('\n').expect("lines");
+    std::fs::write(&file, format!("{}\n{rest}", zombie.id())).expect("a PID file");
+    std::thread::scope(|scope| {
+        let impatient = || server.start(std::time::Duration::from_secs(1)).is_err();
+        assert!(impatient());
+        scope.spawn(|| group.start(1));
+        assert!(impatient());
+        zombie.wait().expect("its end");
+    });
+}
+
+#[test]
 fn a_server_ends_if_its_recovery_fails_after_a_crash() {
     let group = group("failed-recovery", 1, "");
     let server = group.member(1).expect("member");

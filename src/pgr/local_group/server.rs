@@ -132,6 +132,11 @@ impl Server {
     /// Starts the server, and waits until it accepts connections. A replicated database may open
     /// later.
     pub fn start(&self, timeout: Duration) -> Result<()> {
+        // A postmaster that has died leaves its PID file, and its successor takes it for a running
+        // one until init has reaped it.
+        wait_for(timeout, || {
+            (!self.recorded_pid().is_some_and(is_zombie)).then_some(())
+        });
         let seconds = timeout.as_secs().to_string();
         let (data, log) = (
             self.data.display().to_string(),
@@ -201,10 +206,14 @@ impl Server {
         self.data.join("pg_group.no_data").exists()
     }
 
+    fn recorded_pid(&self) -> Option<Pid> {
+        let text = std::fs::read_to_string(self.data.join("postmaster.pid")).ok()?;
+        Some(Pid::from_raw(text.lines().next()?.trim().parse().ok()?))
+    }
+
     /// PID of the postmaster, if it is running.
     pub fn pid(&self) -> Option<Pid> {
-        let text = std::fs::read_to_string(self.data.join("postmaster.pid")).ok()?;
-        let pid = Pid::from_raw(text.lines().next()?.trim().parse().ok()?);
+        let pid = self.recorded_pid()?;
         // The file may be outdated, and its PID may belong to another program.
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         let data = self.data.display().to_string();
@@ -363,6 +372,10 @@ impl Server {
 fn alive(pid: Pid) -> bool {
     // A zombie counts as gone.
     stat(pid.as_raw(), 0).is_some_and(|state| state != "Z")
+}
+
+fn is_zombie(pid: Pid) -> bool {
+    stat(pid.as_raw(), 0).is_some_and(|state| state == "Z")
 }
 
 /// Stops a postmaster, so that it starts no more processes and the list of them is complete. A
