@@ -33,3 +33,8 @@ extern "C" fn pgr_plans_ctid_search(table: u32, is_range: bool) {
         pgr_knows_of_ctids |= boundary(|| ctids::check_search(table, warns));
     }
 }
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_plans_repeatable_sample() {
+    boundary(ctids::warn_of_sample);
+}

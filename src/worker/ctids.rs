@@ -3,9 +3,27 @@
 
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, relation, snapshots};
+use std::cell::Cell;
 use std::ffi::CStr;
 
 const HINT: &CStr = c"Keep all connections of this client on one member. Port 5433 of the load balancer of Postgres-R does that.";
+
+thread_local! {
+    /// The session has had its warning about samples.
+    static KNOWS_OF_SAMPLES: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Called when TABLESAMPLE with REPEATABLE is planned for a replicated table. Warns once.
+pub fn warn_of_sample() -> Result<()> {
+    if KNOWS_OF_SAMPLES.replace(true) {
+        return Ok(());
+    }
+    elog::warn(
+        c"a repeatable sample has other rows on each member of a replication group",
+        c"TABLESAMPLE chooses rows by their places, and each member stores them in other places.",
+        c"Filter by a hash of the key, or keep all connections of this client on one member.",
+    )
+}
 
 /// Called before a query is planned that searches a table by values of `ctid` from outside the
 /// query, such as constants or parameters. Fails under a snapshot of another member, and otherwise

@@ -21,6 +21,7 @@
 extern bool pgr_knows_of_xids;
 extern bool pgr_knows_of_ctids;
 extern void pgr_plans_xids(PgrXidUses uses);
+extern void pgr_plans_repeatable_sample(void);
 
 typedef struct Walk
 {
@@ -158,14 +159,19 @@ warns(void)
 static bool
 minds_ctids(void)
 {
-	return pgr_has_remote_snapshot() || (!pgr_knows_of_ctids && warns());
+	return (!pgr_knows_of_ctids && warns()) || pgr_has_remote_snapshot();
 }
 
 static void
 plan_scan(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
 {
-	if (entry->rtekind == RTE_RELATION && rel->baserestrictinfo != NIL && minds_ctids())
+	if (entry->rtekind != RTE_RELATION)
+		return;
+	if (rel->baserestrictinfo != NIL && minds_ctids())
 		pgr_check_ctid_filters(root, rel);
+	if (entry->tablesample != NULL && entry->tablesample->repeatable != NULL && warns() &&
+		pgr_is_shared_table(entry))
+		pgr_plans_repeatable_sample();
 }
 
 static PlannedStmt *

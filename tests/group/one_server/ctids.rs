@@ -135,4 +135,17 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
     }
     run(&mut client, &format!("{RANGE}; {RANGE}"));
     assert_eq!(warnings.try_iter().count(), 1);
+
+    let sample = "SELECT FROM t TABLESAMPLE BERNOULLI (50)";
+    run(&mut client, sample);
+    run(
+        &mut client,
+        "SELECT FROM pg_class TABLESAMPLE SYSTEM (50) REPEATABLE (1)",
+    );
+    assert_eq!(warnings.try_iter().count(), 0);
+    run(
+        &mut client,
+        &format!("{sample} REPEATABLE (1); {sample} REPEATABLE (2)"),
+    );
+    assert_eq!(warnings.try_iter().count(), 1);
 }
