@@ -1,6 +1,6 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
-use super::{errors, xids};
+use super::{errors, recovery, xids};
 use crate::member::resync::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
@@ -81,6 +81,9 @@ pub fn gate() -> Result<()> {
     }
     // SAFETY: variables and state of this process.
     let (mine, client) = unsafe { (sys::MyDatabaseId, sys::pgr_shim_is_client()) };
+    if client {
+        recovery::warn_of_unbuilt_indexes()?;
+    }
     if !client || decoding::is_in_recovery() {
         return Ok(());
     }

@@ -1,10 +1,13 @@
-//! Where archive recovery of a member's WAL stops; `postgres_r_times.h` has the contracts.
+//! Where archive recovery of a member's WAL stops, and what the restored data may lack.
+//! `postgres_r_times.h` has the contracts.
 
 use crate::pg::guard::{PgError, Result, boundary, boundary_nofail};
-use crate::pg::{backend, commit_gid, elog, guc, shmem, sys};
+use crate::pg::rebuild::{self, Unfinished};
+use crate::pg::{backend, commit_gid, elog, guc, relation, shmem, sys};
 use crate::process::{databases, membership};
 use pgr_core::ids::Gid;
 use std::cell::Cell;
+use std::ffi::CString;
 use std::sync::atomic::Ordering::Relaxed;
 
 thread_local! {
@@ -97,4 +100,34 @@ fn splits_commit(transactions: &str) -> PgError {
     PgError::new("22023", message)
         .detail(format!("They are {transactions}."))
         .hint("Choose a target before or after them. With \"archive_mode\" or a replication slot, a member commits each transaction by itself.")
+}
+
+/// Warns a new session of the indexes that the member had yet to build at the recovery target. No
+/// process builds them outside of a group, and pg_dump leaves them out.
+pub(super) fn warn_of_unbuilt_indexes() -> Result<()> {
+    let (chores, database) = (shmem::chores(), backend::database());
+    let has_ended = chores.is_restored.load(Relaxed) == 1 && !databases::has_group();
+    // SAFETY: reads shared memory.
+    let is_paused = databases::has_group() && unsafe { sys::pgr_shim_is_recovery_paused() };
+    let checked = &chores.fully_indexed[database as usize % chores.fully_indexed.len()];
+    if !has_ended && !is_paused || checked.load(Relaxed) == database {
+        return Ok(());
+    }
+    let (mut last, mut has_all) = (0, true);
+    while let Some((index, state)) = rebuild::next_unfinished(last)? {
+        last = index;
+        if let Some(name) = relation::name_of(index).filter(|_| state == Unfinished::Aside) {
+            has_all = false;
+            let message = format!("index \"{name}\" is not valid in this restored database");
+            elog::warn(
+                &CString::new(message).unwrap_or_default(),
+                c"A member that is behind its replication group builds some indexes after later commits.",
+                c"REINDEX the index when recovery has ended.",
+            )?;
+        }
+    }
+    if has_ended && has_all {
+        checked.store(database, Relaxed);
+    }
+    Ok(())
 }

@@ -87,6 +87,7 @@ fn archive_recovery_ends() -> Result<()> {
         return Ok(());
     }
     let name = shmem::group().group_name.get();
+    shmem::chores().is_restored.store(1, Ordering::Relaxed);
     // An administrator who configures no replication wants an ordinary server.
     let left = guc::gcs().map(|_| Left {
         group: shmem::group().id(),

@@ -34,7 +34,7 @@ pub enum Unfinished {
 /// Returns the next index after `after` that is not finished here.
 pub fn next_unfinished(after: u32) -> Result<Option<(u32, Unfinished)>> {
     let (mut index, mut state) = (0, 0);
-    // SAFETY: called outside of a transaction; writes to live locals.
+    // SAFETY: writes to live locals.
     guard::call0(|e| unsafe {
         sys::pgr_shim_next_unfinished(after, &raw mut index, &raw mut state, e)
     })?;
@@ -86,8 +86,8 @@ pub fn finish_new(index: u32) -> Result<()> {
 /// its row in `pg_class` change with each build.
 pub type NewIndex = sys::PgrNewIndex;
 
-/// Returns the next index after `after` that members build together. Unlike [`next_unfinished`], it
-/// is called in a transaction.
+/// Returns the next index after `after` that members build together. It is called in a
+/// transaction.
 pub fn next_new(after: u32) -> Result<Option<NewIndex>> {
     // SAFETY: writes to a live local.
     let next = guard::call(NewIndex::default(), |out, e| unsafe {

@@ -1,10 +1,12 @@
 //! Copies of a member that are to stay by themselves: restored backups, promoted standbys, and
 //! servers without `replication_gcs`.
 
+use crate::held::await_waiting;
 use crate::leaving::takes_no_writes;
 use local_group::Server;
 use local_group::group::query_one;
 use local_group::server::StopMode;
+use support::archive::{self, Restored};
 use support::{TIMEOUT, TestGroup, group};
 
 const ROWS: &str = "SELECT count(*) FROM t";
@@ -82,4 +84,39 @@ fn a_copy_without_a_group_is_given_back_by_one_statement() {
     copy.execute("postgres", "stopping", stop).expect(stop);
     group.execute(copy.number, "INSERT INTO t VALUES (2, 'own')");
     assert_eq!(query_one::<i64>(&copy, "app", ROWS).expect("rows"), 2);
+}
+
+#[test]
+fn a_restore_names_the_index_that_its_member_had_yet_to_build() {
+    let group = group("restored-index", 3, crate::leaving::TABLES);
+    let behind = &group.servers[2];
+    behind.stop(StopMode::Fast).expect("stop");
+    let function = format!(
+        "INSERT INTO t VALUES (1, 'x'); CREATE FUNCTION f(i int8) RETURNS int8 IMMUTABLE LANGUAGE plpgsql AS
+        $$BEGIN PERFORM pg_sleep(1000) WHERE current_setting('port') = '{}'; RETURN i; END$$",
+        behind.port
+    );
+    group.execute(1, &function);
+    group.execute(1, "CREATE INDEX CONCURRENTLY late ON t (f(id))");
+    group.start(3);
+    await_waiting(&group, 3, "PgSleep");
+    archive::base_backup(behind, "backup", &[]).expect("a backup");
+
+    let settings = "restore_command = 'false'\nrecovery_target = immediate";
+    let Restored(restored) = &Restored::start(behind, "backup", "recovery.signal", settings);
+    let warnings = || {
+        let log = std::fs::read_to_string(&restored.log).expect("a log");
+        log.matches("index \"late\" is not valid in this restored")
+            .count()
+    };
+    let warns = |sql| {
+        let before = warnings();
+        restored.execute("app", sql, sql).expect(sql);
+        warnings() > before
+    };
+    let is_paused = "SELECT pg_is_wal_replay_paused()::int4::int8";
+    group.await_value(restored, is_paused, 1);
+    assert!(warns("SELECT pg_promote()"));
+    assert!(warns("REINDEX INDEX late"));
+    assert!(!warns("SELECT"));
 }

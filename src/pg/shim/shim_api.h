@@ -1004,6 +1004,7 @@ typedef struct PgrEndRecord
 	bool		is_in_order;	/* its time is that of the group */
 } PgrEndRecord;
 
+extern bool pgr_shim_is_recovery_paused(void);
 extern bool pgr_shim_may_merge_commits(void);
 extern const char *pgr_shim_time_text(TimestampTz time);
 

@@ -181,6 +181,8 @@ next_unfinished_in_transaction(Oid after, Oid *found)
 {
 	PgrIndexState state;
 
+	if (IsTransactionState())
+		return pgr_next_unfinished(after, found);
 	StartTransactionCommand();
 	state = pgr_next_unfinished(after, found);
 	CommitTransactionCommand();

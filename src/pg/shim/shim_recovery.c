@@ -108,3 +108,9 @@ pgr_shim_time_text(TimestampTz time)
 {
 	return timestamptz_to_str(time);
 }
+
+bool
+pgr_shim_is_recovery_paused(void)
+{
+	return RecoveryInProgress() && GetRecoveryPauseState() != RECOVERY_NOT_PAUSED;
+}
