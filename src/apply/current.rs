@@ -3,6 +3,7 @@
 use super::mailbox::{self, Request};
 use crate::pg::commit_gid::Commit;
 use crate::pg::guard::{PgError, Result, internal};
+use crate::pg::shmem;
 use crate::pg::victim::Cause;
 use std::cell::Cell;
 
@@ -49,6 +50,7 @@ pub(super) fn commit_of(request: &Request) -> Commit {
 /// Notes that this helper applies a changeset which has its place in the order.
 pub(super) fn apply(request: &Request) {
     LAST.set(Some(commit_of(request)));
+    (shmem::applied().last_changesets).note(request.origin, request.gid);
     set(Some(Cause {
         gid: request.gid,
         origin: request.origin,

@@ -29,6 +29,9 @@ pub enum Message {
     Due { id: u64, work: Work },
     /// The settings of a session, for the work on this table or index that it delegates next.
     Context { relation: u32, settings: Settings },
+    /// A unique index is about to become valid, and writers of its table are kept out. Each member
+    /// that has not done the job with this id builds the index now.
+    Missed { id: u64, table: u32, index: u32 },
 }
 
 variants!(Message {
@@ -38,12 +41,16 @@ variants!(Message {
     4 => Statistic { is_extended, tuple },
     5 => Due { id, work },
     6 => Context { relation, settings },
+    7 => Missed { id, table, index },
 });
 
 /// Appends a message to the changeset of the current transaction.
 pub fn append(message: &Message) -> Result<()> {
     transaction::enter()?;
-    if matches!(message, Message::Reindex { .. } | Message::Rewrite { .. }) {
+    if matches!(
+        message,
+        Message::Reindex { .. } | Message::Rewrite { .. } | Message::Missed { .. }
+    ) {
         transaction::changes_schema();
         schema::add_settings()?;
     }

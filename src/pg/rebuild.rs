@@ -76,6 +76,12 @@ pub fn pages(table: Handle) -> Result<u32> {
     })
 }
 
+/// Locks a table in SHARE mode. Writers queue behind the request for a limited time only.
+pub fn lock_out_writers(table: u32) -> Result<()> {
+    // SAFETY: called in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_lock_out_writers(table, e) })
+}
+
 /// Removes the mark of a new index that this session is about to make valid.
 pub fn finish_new(index: u32) -> Result<()> {
     // SAFETY: called in a transaction.

@@ -47,6 +47,7 @@ pub fn leave(left: Option<&Left>) -> io::Result<()> {
     })?;
     announce(GroupState::Off);
     shmem::group().group_id.store(0, Ordering::Relaxed);
+    shmem::applied().last_changesets.reset();
     Ok(())
 }
 

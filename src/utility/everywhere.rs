@@ -5,6 +5,7 @@
 //! - What lets them go on is a job for maintenance workers.
 //! - Locks of catalogs are not the group's, so no member can wait for another one's work there.
 
+use super::absence::Absence;
 use crate::capture::maintenance::{self as captured, Message};
 use crate::capture::scope::{self, Scope};
 use crate::capture::{table_lock, transaction};
@@ -36,11 +37,10 @@ enum Reach {
 }
 
 /// A job that the maintenance workers of this session have.
-#[derive(Clone, Copy)]
 struct Delegated {
     job: Job,
-    /// The job makes a new unique index. A member without it would let duplicates in.
-    needs_all: bool,
+    /// Set if the job makes a new unique index. A member without it would let duplicates in.
+    absence: Option<Absence>,
 }
 
 thread_local! {
@@ -170,15 +170,18 @@ pub fn rebuild(index: u32) -> Result<()> {
     Ok(())
 }
 
-/// Has maintenance workers begin. If the work `needs_all` members, this one does it last.
-pub(super) fn delegate(work: Work, needs_all: bool) -> Result<()> {
+/// Has maintenance workers begin. If a new index `is_unique`, this member builds it last.
+pub(super) fn delegate(work: Work, is_unique: bool) -> Result<()> {
     let job = maintenance_workers::delegate(work)?;
-    DELEGATED.set(Some(Delegated { job, needs_all }));
     // What else makes them fail will make this session fail, too, with a better message.
-    match needs_all.then(|| collect(&job)).transpose()?.flatten() {
-        Some(error) if !["55000", "23505"].contains(&&*error.sqlstate()) => Err(error),
-        _ => Ok(()),
+    if let Some(error) = is_unique.then(|| collect(&job)).transpose()?.flatten()
+        && !["55000", "23505"].contains(&&*error.sqlstate())
+    {
+        return Err(error);
     }
+    let absence = is_unique.then(Absence::before_own_build).transpose()?;
+    DELEGATED.set(Some(Delegated { job, absence }));
+    Ok(())
 }
 
 fn collect(job: &Job) -> Result<Option<PgError>> {
@@ -190,20 +193,14 @@ fn collect(job: &Job) -> Result<Option<PgError>> {
 
 /// Waits for the maintenance workers, if the session has any.
 pub fn await_maintenance_workers() -> Result<()> {
-    let Some(Delegated { job, needs_all }) = DELEGATED.take() else {
+    let Some(Delegated { job, absence }) = DELEGATED.take() else {
         return Ok(());
     };
     collect(&job)?.map_or(Ok(()), Err)?;
-    if !needs_all {
-        return maintenance_workers::conclude(job.id, job.work);
+    match absence {
+        Some(absence) => absence.settle(&job),
+        None => maintenance_workers::conclude(job.id, job.work),
     }
-    maintenance_workers::absentee()?.map_or(Ok(()), |member| {
-        Err(PgError::new(
-            "55000",
-            format!("member {member} was away or behind while a unique index was built"),
-        )
-        .hint("REINDEX the index, or drop it."))
-    })
 }
 
 /// Called before an index is built again under a lock that keeps writers out.

@@ -5,9 +5,10 @@
 //!
 //! If it is unique, this member builds it last. By then every change on another member finds an
 //! index that has all rows there, and carries a key for certification. So this build finds every
-//! duplicate that was there before, and no new one can come.
+//! duplicate that was there before, and no new one can come. `absence.rs` deals with members
+//! that are away.
 
-use super::everywhere;
+use super::{absence, everywhere};
 use crate::capture::scope::{self, Scope};
 use crate::capture::transaction;
 use crate::pg::guard::{PgError, Result};
@@ -25,8 +26,9 @@ use std::cell::Cell;
 thread_local! {
     /// Whether maintenance workers build the index of the current statement.
     static HAS_MAINTENANCE_WORKERS: Cell<bool> = const { Cell::new(false) };
-/// How far the table of answers was before members could answer this session.
-static MARK: Cell<u64> = const { Cell::new(0) }; }
+    /// How far the table of answers was before members could answer this session.
+    static MARK: Cell<u64> = const { Cell::new(0) };
+}
 
 /// Called before other members hear of an index for which this session will wait.
 pub(super) fn expect_answers() {
@@ -35,7 +37,10 @@ pub(super) fn expect_answers() {
 
 /// Called when the statement begins. Its first transaction makes the index known.
 pub fn begin(is_unique: bool, tables: &[u32]) -> Result<()> {
-    if is_unique {
+    if is_unique
+        && let Some(table) = tables.first()
+        && !absence::is_tolerated(*table)?
+    {
         Need {
             what: "create a unique index concurrently",
             instead: "leave out CONCURRENTLY",

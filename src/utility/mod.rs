@@ -1,5 +1,6 @@
 //! PostgreSQL's utility statements in a replicated database. See `README.md`.
 
+mod absence;
 pub mod classify;
 pub mod configuration;
 pub mod databases;

@@ -16,6 +16,10 @@ use pgr_core::codec::Codec;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::job::Work;
 
+fn has_done(job: u64) -> bool {
+    with_table(|table| table.head.job_slots.has_done(job))
+}
+
 impl Applier<'_> {
     /// Handles a message. `origin` is not known while its transaction has no place in the order.
     pub(in crate::apply) fn maintain(
@@ -46,13 +50,12 @@ impl Applier<'_> {
                 })
             }
             Message::Statistic { is_extended, tuple } => statistics::store(is_extended, &tuple),
-            Message::Due { id, .. }
-                if origin == Some(shmem::group().me())
-                    || with_table(|table| table.head.job_slots.has_done(id)) =>
-            {
+            Message::Due { id, .. } if origin == Some(shmem::group().me()) || has_done(id) => {
                 Ok(())
             }
             Message::Due { work, .. } => self.catch_up_on(work),
+            Message::Missed { id, .. } if has_done(id) => Ok(()),
+            Message::Missed { table, index, .. } => self.reindex(table, index),
             Message::Context { .. } if origin == Some(shmem::group().me()) => Ok(()),
             Message::Context { relation, settings } => {
                 postponed::keep_settings(relation, &settings)

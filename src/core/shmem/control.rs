@@ -9,6 +9,7 @@ use super::exports::Exports;
 use super::failover::FailoverSlots;
 use super::firing::Firing;
 use super::health::{Disks, HealthTable};
+use super::last_changesets::LastChangesets;
 use super::maintenance_delay::MaintenanceDelayBudget;
 use super::members::{MemberTable, OpenTable, Text};
 use super::pacer::Pacer;
@@ -250,6 +251,8 @@ pub struct Applied {
     pub applied_at: AtomicU64,
     /// The tables that helpers have changed.
     pub table_changes: TableChanges,
+    /// The last changeset of each member.
+    pub last_changesets: LastChangesets,
     /// Triggers that are fired while changes are applied.
     pub firing: Firing,
     /// Time for which maintenance has delayed apply, limited by `replication_max_apply_delay`.

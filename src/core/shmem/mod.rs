@@ -14,6 +14,7 @@ pub mod firing;
 pub mod health;
 pub mod horizon;
 pub mod imsg;
+pub mod last_changesets;
 pub mod layout;
 pub mod maintenance_delay;
 pub mod members;

@@ -15,15 +15,25 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_index.h"
 #include "commands/progress.h"
+#include "miscadmin.h"
 #include "pgstat.h"
+#include "storage/lmgr.h"
+#include "storage/proc.h"
+#include "utils/fmgrprotos.h"
+#include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
+#include "utils/timestamp.h"
 
 #include "shim_rebuild.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
+
+/* How long writers queue behind the first request for a table, and behind any, in ms. */
+#define FIRST_LOCK_WAIT 100
+#define LONGEST_LOCK_WAIT 800
 
 static void
 next_new(Oid after, PgrNewIndex *out)
@@ -87,6 +97,72 @@ int
 pgr_shim_build_again(ErrorData **edata)
 {
 	GUARD(build_again());
+}
+
+static int
+request_share_lock(Oid table, ErrorData **edata)
+{
+	GUARD(LockRelationOid(table, ShareLock));
+}
+
+static void
+set_timeout(const char *name, int ms)
+{
+	(void) set_config_option(name, psprintf("%d", ms), PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE,
+							 true, 0, false);
+}
+
+/* Returns the error if the lock was not granted within so many ms. */
+static ErrorData *
+try_share_lock(Oid table, int timeout)
+{
+	MemoryContext context = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	ErrorData  *error = NULL;
+	int			level = NewGUCNestLevel();
+
+	set_timeout("lock_timeout", timeout);
+	/* A writer may wait for this session, and no request lasts for the usual time. */
+	set_timeout("deadlock_timeout", LONGEST_LOCK_WAIT / 2);
+	BeginInternalSubTransaction(NULL);
+	MemoryContextSwitchTo(context);
+	if (request_share_lock(table, &error))
+		RollbackAndReleaseCurrentSubTransaction();
+	else
+		ReleaseCurrentSubTransaction();
+	MemoryContextSwitchTo(context);
+	CurrentResourceOwner = owner;
+	AtEOXact_GUC(false, level);
+	return error;
+}
+
+/*
+ * A request that waited for a long transaction would hold up all other writers,
+ * which CONCURRENTLY must not do.  So it is withdrawn again and again.
+ */
+static void
+lock_out_writers(Oid table)
+{
+	TimestampTz begun = GetCurrentTimestamp();
+	int			timeout = FIRST_LOCK_WAIT;
+	ErrorData  *error;
+
+	while ((error = try_share_lock(table, timeout)) != NULL)
+	{
+		if (error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE ||
+			(LockTimeout > 0 && TimestampDifferenceExceeds(begun, GetCurrentTimestamp(), LockTimeout)))
+			ReThrowError(error);
+		FreeErrorData(error);
+		InvalidateCatalogSnapshot();
+		DirectFunctionCall1(pg_sleep, Float8GetDatum(4 * timeout / 1000.0));
+		timeout = Min(2 * timeout, LONGEST_LOCK_WAIT);
+	}
+}
+
+int
+pgr_shim_lock_out_writers(Oid table, ErrorData **edata)
+{
+	GUARD(lock_out_writers(table));
 }
 
 /* Removes the mark of a new index that is about to become valid. */

@@ -70,13 +70,14 @@ pub fn collect(job: &Job) -> Result<Option<PgError>> {
     }
 }
 
-/// Finds a member with data that has not done the job for which `collect` has waited last.
-pub fn absentee() -> Result<Option<MemberId>> {
+/// The members with data that have not done the job for which `collect` has waited last.
+pub fn absentees() -> Result<Vec<MemberId>> {
     let results = results()?;
     Ok(others()
         .iter()
         .map(|member| member.id)
-        .find(|id| results.get(id) != Some(&None)))
+        .filter(|id| results.get(id) != Some(&None))
+        .collect())
 }
 
 /// Tells the members that have not done the job with this id to do its work by themselves.

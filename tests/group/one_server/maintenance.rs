@@ -137,12 +137,6 @@ fn a_member_that_was_away_catches_up_on_it() {
         ] {
             run(&mut client, sql);
         }
-        let unique = client.batch_execute("CREATE UNIQUE INDEX CONCURRENTLY ON t (id)");
-        let refusal = format!("{unique:?}");
-        assert!(
-            refusal.contains("E55000") && refusal.contains("CONCURRENTLY"),
-            "{refusal}"
-        );
         group.start(3);
         assert_eq!(
             [1, 2, 3].map(|member| finds(&group, member, offset + 1)),
@@ -282,5 +276,57 @@ fn a_rollback_to_a_savepoint_frees_the_table_on_all_members() {
         }
         run(&mut origin, "ROLLBACK TO s; COMMIT");
     }
+    group.assert_identical();
+}
+
+#[test]
+fn a_unique_index_is_built_concurrently_while_a_member_is_away() {
+    let group = three("unique-away", &[TABLE, "UPDATE t SET v = id"].concat());
+    group.servers[2].stop(StopMode::Fast).expect("stop");
+    let twice = "CREATE UNIQUE INDEX CONCURRENTLY twice ON t ((v / 2))";
+    fails(&mut group.client(2), twice, "23505");
+    group.execute(2, "DROP INDEX twice");
+    // The statement waits for the snapshot after its build, and then for the lock of the table.
+    let held_up = |sql| {
+        let reader = session(&group, 2, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT");
+        let build = Waiting::begin_locally(&group, 2, group.client(2), sql);
+        let waits = "SELECT count(*) FROM pg_stat_progress_create_index
+            WHERE phase = 'waiting for old snapshots'";
+        await_any(&mut watcher(&group, 2), waits);
+        (reader, build)
+    };
+    let behind_writer = |sql| {
+        let (mut reader, build) = held_up(sql);
+        let writer = session(&group, 1, "BEGIN; UPDATE t SET v = -v WHERE id = 1");
+        run(&mut reader, "COMMIT");
+        await_waiting(&group, 2, "PgSleep");
+        (writer, build)
+    };
+    let (mut writer, build) = behind_writer("CREATE UNIQUE INDEX CONCURRENTLY one ON t (v)");
+    group.execute(
+        2,
+        "SET lock_timeout = '1min'; INSERT INTO t VALUES (11, 11)",
+    );
+    run(&mut writer, "COMMIT");
+    build.ends_with("00000");
+
+    let (mut writer, build) = behind_writer("CREATE UNIQUE INDEX CONCURRENTLY two ON t (v, id)");
+    let analyzed = writer.batch_execute("ANALYZE t; COMMIT");
+    let mut codes = [super::code(&analyzed).to_owned(), build.end().1];
+    codes.sort();
+    assert_eq!(codes, ["00000", "40P01"]);
+    drop(writer);
+
+    let (mut reader, build) = held_up("CREATE UNIQUE INDEX CONCURRENTLY three ON t (abs(v))");
+    group.start(3);
+    let mut third = group.client(3);
+    fails(&mut third, "INSERT INTO t VALUES (12, 11)", "23505");
+    run(&mut third, "INSERT INTO t VALUES (12, -11)");
+    run(&mut reader, "COMMIT");
+    build.ends_with("55000");
+    let valid = "SELECT array_agg(relname) FROM pg_index JOIN pg_class ON oid = indexrelid
+        WHERE indisvalid AND relname IN ('one', 'three')";
+    assert_eq!(on_each(&group, valid), ["{one}"; 3]);
+    group.execute(1, "DROP INDEX three");
     group.assert_identical();
 }
