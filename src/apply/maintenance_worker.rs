@@ -104,6 +104,7 @@ pub(super) fn perform(work: Work) -> Result<()> {
             rebuild::rebuild(index)?;
         }
         Work::Tidy { index, .. } => rebuild::drop_leftovers(index)?,
+        Work::Discard { table, leftover } => rebuild::drop_leftover(table, leftover)?,
         Work::Vacuum { table, options } => maintenance_worker::vacuum(table, options)?,
         Work::Horizons {} => {
             let flags = sys::VACOPT_VACUUM | sys::VACOPT_ONLY_DATABASE_STATS;
@@ -117,12 +118,15 @@ pub(super) fn perform(work: Work) -> Result<()> {
         }
     }
     maintenance::end(None);
-    if matches!(work, Work::Build { .. } | Work::Rebuild { .. }) {
+    if matches!(
+        work,
+        Work::Build { .. } | Work::Rebuild { .. } | Work::Discard { .. }
+    ) {
         flush_all_wal()?;
     }
     // An attempt that has failed is tidied up, and then made again.
     match work {
-        Work::Tidy { .. } => Ok(()),
+        Work::Tidy { .. } | Work::Discard { .. } => Ok(()),
         _ => postponed::forget_settings(work.relation()),
     }
 }

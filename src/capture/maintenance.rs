@@ -5,6 +5,7 @@ use super::{schema, transaction};
 use crate::pg::guard::Result;
 use crate::pg::settings::Settings;
 use pgr_core::codec::{Codec, variants};
+use pgr_core::ids::Gid;
 use pgr_core::locks::job::Work;
 
 /// The content of a message with the prefix [`MAINTENANCE`].
@@ -32,6 +33,14 @@ pub enum Message {
     /// A unique index is about to become valid, and writers of its table are kept out. Each member
     /// that has not done the job with this id builds the index now.
     Missed { id: u64, table: u32, index: u32 },
+    /// Asks who has a leftover of REINDEX CONCURRENTLY with this name.
+    FindLeftover { schema: u32, name: Vec<u8> },
+    /// The answer to that. Both OIDs are 0 if the member has none.
+    HasLeftover {
+        question: Gid,
+        table: u32,
+        leftover: u32,
+    },
 }
 
 variants!(Message {
@@ -42,6 +51,8 @@ variants!(Message {
     5 => Due { id, work },
     6 => Context { relation, settings },
     7 => Missed { id, table, index },
+    8 => FindLeftover { schema, name },
+    9 => HasLeftover { question, table, leftover },
 });
 
 /// Appends a message to the changeset of the current transaction.

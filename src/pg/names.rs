@@ -2,7 +2,7 @@
 
 use super::guard::{self, Result};
 use super::schema::Object;
-use super::sys;
+use super::{list, sys};
 use std::ffi::{CStr, c_int};
 
 /// Calls a shim function that answers with an OID, or with 0 for none.
@@ -20,6 +20,23 @@ pub fn relation(name: &sys::RangeVar) -> Result<Option<u32>> {
 pub fn listed_relation(names: &sys::List, skipped: c_int) -> Result<Option<u32>> {
     // SAFETY: a list of strings.
     find(|out, e| unsafe { sys::pgr_shim_listed_relation(names, names.length - skipped, out, e) })
+}
+
+/// The schemas in which a relation with this list of names is looked for, in their order.
+pub fn searched_schemas(names: &sys::List) -> Result<Vec<u32>> {
+    // SAFETY: a list of strings. The shim returns a list of OIDs.
+    unsafe {
+        let schemas = guard::call(std::ptr::null_mut(), |out, e| {
+            sys::pgr_shim_searched_schemas(names, out, e)
+        })?;
+        Ok(list::cells(schemas).iter().map(|c| c.oid_value).collect())
+    }
+}
+
+/// The relation that has this name in a schema.
+pub fn relation_in(schema: u32, name: &CStr) -> Result<Option<u32>> {
+    // SAFETY: a C string.
+    find(|out, e| unsafe { sys::pgr_shim_relation_in(schema, name.as_ptr(), out, e) })
 }
 
 /// A role, database, extension, foreign server, schema or tablespace.

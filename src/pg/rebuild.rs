@@ -129,6 +129,19 @@ pub fn drop_leftovers(index: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_drop_leftovers(index, e) })
 }
 
+/// Drops one of them, if the table has it on this member.
+pub fn drop_leftover(table: u32, leftover: u32) -> Result<()> {
+    // SAFETY: called outside of a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_drop_leftover(table, leftover, e) })
+}
+
+/// Whether REINDEX CONCURRENTLY gives such a name to the copy of an index.
+#[must_use]
+pub fn is_leftover_name(name: &CStr) -> bool {
+    // SAFETY: only reads the string.
+    unsafe { sys::pgr_shim_is_leftover_name(name.as_ptr()) }
+}
+
 /// Connects this background worker to a database.
 pub fn connect(database: u32) -> Result<()> {
     // SAFETY: called once, in a background worker without a connection.

@@ -77,17 +77,20 @@ fn not_replicated(member: &mut Connection, report: &Report) -> Vec<String> {
     scope::all_local(member).unwrap_or_else(|e| vec![format!("unknown: {e}")])
 }
 
-/// The indexes that a member which is online can't use, although the group has them.
+/// The indexes that are invalid on this member alone, if it is online.
 fn invalid_indexes(member: &mut Connection, report: &Report) -> Vec<String> {
     if report.state != "online" {
         return Vec::new();
     }
-    let look = |database: &mut Connection| indexes::invalid(report.member_id, database);
+    let look = |database: &mut Connection| {
+        let invalid = indexes::invalid(report.member_id, database)?;
+        Ok([invalid, indexes::leftovers(report.member_id, database)?].concat())
+    };
     scope::in_all(member, look).unwrap_or_default()
 }
 
-/// The indexes that the other members can't use, although the group has them. It finds these
-/// members as `pgr verify` does.
+/// The indexes that are invalid on one of the other members alone. It finds these members
+/// as `pgr verify` does.
 fn invalid_on_others(ways: &Ways, report: &Report) -> Vec<String> {
     let ask = |member: &mut Connection, own: &Report| Ok(invalid_indexes(member, own));
     let answers = ways.ask_others(report, SEARCH_TIMEOUT, ask);

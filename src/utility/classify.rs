@@ -11,6 +11,7 @@ mod group_commands;
 mod in_block;
 mod no_effect;
 mod nodes;
+mod remote_leftovers;
 pub mod server_wide;
 mod stale_reads;
 mod targets;
@@ -168,6 +169,9 @@ fn utility(
     // Parts of a statement were checked together with the whole statement.
     if !membership::enabled() || context == sys::PROCESS_UTILITY_SUBCOMMAND {
         return Ok(Some(After::Nothing));
+    }
+    if remote_leftovers::run(statement, top_level)? {
+        return Ok(None);
     }
     match verdict(statement, context)? {
         Allowed => Ok(Some(After::Nothing)),

@@ -168,6 +168,11 @@ pub fn send_schema(step: SchemaStep<'_>) -> Result<Sent> {
 /// Sends a helper's answer to a question of another member. The session that asks waits a limited
 /// time, so an answer that can't be sent is only logged.
 pub fn answer(step: SchemaStep<'_>) -> Option<Sent> {
+    answer_by(|| send_schema(step))
+}
+
+/// Like [`answer`], for an answer that is no step of a schema change.
+pub fn answer_by(send: impl FnOnce() -> Result<Sent>) -> Option<Sent> {
     // Discard the coordinator's replies to earlier answers, for which nobody has waited.
     while channel::receive().is_some() {}
     let log = |error: &_| {
@@ -176,5 +181,5 @@ pub fn answer(step: SchemaStep<'_>) -> Option<Sent> {
             &format!("could not answer another member: {error}"),
         )
     };
-    send_schema(step).inspect_err(log).ok()
+    send().inspect_err(log).ok()
 }

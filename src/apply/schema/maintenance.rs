@@ -9,15 +9,37 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::{Result, internal};
 use crate::pg::schema::Object;
 use crate::pg::{
-    catalog, elog, local, maintenance_worker, rebuild, relation, shmem, statistics, sys,
+    catalog, elog, local, maintenance_worker, names, rebuild, relation, shmem, statistics, sys,
 };
-use crate::worker::abort_request;
+use crate::worker::locks::maintenance_workers;
+use crate::worker::{abort_request, detached, inquiry};
 use pgr_core::codec::Codec;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::job::Work;
+use pgr_core::shmem::answers::{Answer, Subject};
+use std::ffi::CString;
 
 fn has_done(job: u64) -> bool {
     with_table(|table| table.head.job_slots.has_done(job))
+}
+
+/// Answers [`Message::FindLeftover`].
+fn find_leftover(schema: u32, name: Vec<u8>) -> Result<()> {
+    let question = current::get().ok_or_else(|| internal("a question has no GID"))?;
+    let (table, leftover) =
+        match names::relation_in(schema, &CString::new(name).unwrap_or_default())? {
+            Some(index) if local::is_leftover(index)? => {
+                (names::index_table(index)?.unwrap_or(0), index)
+            }
+            _ => (0, 0),
+        };
+    let answer = Message::HasLeftover {
+        question: question.gid,
+        table,
+        leftover,
+    };
+    detached::answer_by(|| maintenance_workers::send(0, &answer));
+    Ok(())
 }
 
 impl Applier<'_> {
@@ -56,6 +78,17 @@ impl Applier<'_> {
             Message::Due { work, .. } => self.catch_up_on(work),
             Message::Missed { id, .. } if has_done(id) => Ok(()),
             Message::Missed { table, index, .. } => self.reindex(table, index),
+            Message::FindLeftover { schema, name } => find_leftover(schema, name),
+            Message::HasLeftover {
+                question,
+                table,
+                leftover,
+            } => {
+                let member = origin.ok_or_else(|| internal("an answer has no origin"))?;
+                let answer = Answer::new(member, question, [table.into(), leftover.into()]);
+                inquiry::record(Subject::Question(question), &answer);
+                Ok(())
+            }
             Message::Context { .. } if origin == Some(shmem::group().me()) => Ok(()),
             Message::Context { relation, settings } => {
                 postponed::keep_settings(relation, &settings)

@@ -13,6 +13,8 @@ pub enum Work {
     Rebuild { table: u32, index: u32 },
     /// Drops what a failed one has left behind.
     Tidy { table: u32, index: u32 },
+    /// Drops one such leftover, on the member that has it under this OID.
+    Discard { table: u32, leftover: u32 },
     /// Plain VACUUM, or ANALYZE.
     Vacuum { table: u32, options: VacuumOptions },
     /// Updates the XID horizons of the database. It sorts behind all other work.
@@ -25,6 +27,7 @@ variants!(Work {
     3 => Tidy { table, index },
     4 => Vacuum { table, options },
     5 => Horizons {},
+    6 => Discard { table, leftover },
 });
 
 impl Work {
@@ -35,6 +38,7 @@ impl Work {
             Work::Build { index, .. } | Work::Rebuild { index, .. } | Work::Tidy { index, .. } => {
                 index
             }
+            Work::Discard { leftover, .. } => leftover,
             Work::Vacuum { .. } | Work::Horizons {} => self.table(),
         }
     }
@@ -46,6 +50,7 @@ impl Work {
             Work::Build { table, .. }
             | Work::Rebuild { table, .. }
             | Work::Tidy { table, .. }
+            | Work::Discard { table, .. }
             | Work::Vacuum { table, .. } => table,
             Work::Horizons {} => 0,
         }

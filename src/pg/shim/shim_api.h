@@ -458,6 +458,8 @@ extern int	pgr_shim_report_reindexed(Oid index, ErrorData **edata);
 
 /* shim_names.c */
 extern int	pgr_shim_named_relation(const RangeVar *relation, Oid *out, ErrorData **edata);
+extern int	pgr_shim_searched_schemas(const List *names, List **out, ErrorData **edata);
+extern int	pgr_shim_relation_in(Oid schema, const char *name, Oid *out, ErrorData **edata);
 extern int	pgr_shim_listed_relation(const List *names, int length, Oid *out, ErrorData **edata);
 extern int	pgr_shim_named_object(Oid catalog, const char *name, Oid *out, ErrorData **edata);
 extern int	pgr_shim_qualified_object(Oid catalog, List *names, Oid *out, ErrorData **edata);
@@ -493,6 +495,8 @@ extern int	pgr_shim_next_unfinished(Oid after, Oid *found, uint32 *state, ErrorD
 extern int	pgr_shim_is_table_busy(Oid indexid, bool *out, ErrorData **edata);
 extern int	pgr_shim_table_pages(Relation table, BlockNumber *out, ErrorData **edata);
 extern int	pgr_shim_build_now(Oid indexid, bool always, ErrorData **edata);
+extern bool pgr_shim_is_leftover_name(const char *name);
+extern int	pgr_shim_drop_leftover(Oid tableid, Oid leftover, ErrorData **edata);
 extern int	pgr_shim_drop_leftovers(Oid indexid, ErrorData **edata);
 extern int	pgr_shim_rebuild(Oid indexid, ErrorData **edata);
 extern int	pgr_shim_rebuilder_connect(Oid database, ErrorData **edata);

@@ -51,6 +51,28 @@ pgr_shim_listed_relation(const List *names, int length, Oid *out, ErrorData **ed
 								  NoLock, true));
 }
 
+static List *
+searched_schemas(const List *names)
+{
+	const char *schema = makeRangeVarFromNameList(names)->schemaname;
+
+	if (schema == NULL)
+		return GetSearchPathMatcher(CurrentMemoryContext)->schemas;
+	return list_make1_oid(LookupExplicitNamespace(schema, true));
+}
+
+int
+pgr_shim_searched_schemas(const List *names, List **out, ErrorData **edata)
+{
+	GUARD(*out = searched_schemas(names));
+}
+
+int
+pgr_shim_relation_in(Oid schema, const char *name, Oid *out, ErrorData **edata)
+{
+	GUARD(*out = get_relname_relid(name, schema));
+}
+
 static Oid
 named_object(Oid catalog, const char *name)
 {

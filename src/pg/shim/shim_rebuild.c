@@ -38,8 +38,8 @@
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
 /* ChooseRelationName() appends a number if the name is taken. */
-static bool
-is_leftover_name(const char *name)
+bool
+pgr_shim_is_leftover_name(const char *name)
 {
 	const char *label = name == NULL ? NULL : strrchr(name, '_');
 
@@ -68,7 +68,7 @@ set_aside(Oid indexid, char **name)
 	/* The index holds the identity of rows, or would be taken for a leftover. */
 	if (RelationGetReplicaIndex(table) == indexid ||
 		RelationGetPrimaryKeyIndex(table, false) == indexid ||
-		(is_leftover_name(get_rel_name(indexid)) && get_index_isvalid(indexid)))
+		(pgr_shim_is_leftover_name(get_rel_name(indexid)) && get_index_isvalid(indexid)))
 	{
 		table_close(table, NoLock);
 		return false;
@@ -125,7 +125,7 @@ pgr_is_leftover(Oid indexid)
 	HeapTuple	tuple;
 	bool		found = false;
 
-	if (!is_leftover_name(name) || get_rel_relkind(indexid) != RELKIND_INDEX)
+	if (!pgr_shim_is_leftover_name(name) || get_rel_relkind(indexid) != RELKIND_INDEX)
 		return false;
 	tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(indexid));
 	if (HeapTupleIsValid(tuple))
@@ -264,31 +264,54 @@ find_leftover(Oid indexid)
 	return InvalidOid;
 }
 
-/* Drops them all, as DROP INDEX CONCURRENTLY does. */
+/* Does what DROP INDEX CONCURRENTLY does.  "context" must outlast transactions. */
+static void
+drop_concurrently(Oid indexid, MemoryContext context)
+{
+	ObjectAddress address = {RelationRelationId, indexid, 0};
+	ObjectAddresses *objects;
+
+	MemoryContextSwitchTo(context);
+	objects = new_object_addresses();
+	/* performDeletion() would take an exclusive lock. */
+	add_exact_object_address(&address, objects);
+	PushActiveSnapshot(GetTransactionSnapshot());
+	performMultipleDeletions(objects, DROP_RESTRICT,
+							 PERFORM_DELETION_INTERNAL | PERFORM_DELETION_CONCURRENTLY);
+}
+
+static void
+drop_leftover(Oid tableid, Oid leftover)
+{
+	MemoryContext context = CurrentMemoryContext;
+
+	StartTransactionCommand();
+	LockRelationOid(tableid, ShareUpdateExclusiveLock);
+	if (pgr_is_leftover(leftover) && IndexGetRelation(leftover, true) == tableid)
+		drop_concurrently(leftover, context);
+	CommitTransactionCommand();
+}
+
+int
+pgr_shim_drop_leftover(Oid tableid, Oid leftover, ErrorData **edata)
+{
+	GUARD(drop_leftover(tableid, leftover));
+}
+
 static void
 drop_leftovers(Oid indexid)
 {
 	MemoryContext context = CurrentMemoryContext;
-	ObjectAddress address;
+	Oid			leftover;
 
 	do
 	{
 		StartTransactionCommand();
-		/* The list of objects must outlast the first transaction. */
-		MemoryContextSwitchTo(context);
-		ObjectAddressSet(address, RelationRelationId, find_leftover(indexid));
-		if (OidIsValid(address.objectId))
-		{
-			ObjectAddresses *objects = new_object_addresses();
-
-			/* performDeletion() would take an exclusive lock. */
-			add_exact_object_address(&address, objects);
-			PushActiveSnapshot(GetTransactionSnapshot());
-			performMultipleDeletions(objects, DROP_RESTRICT,
-									 PERFORM_DELETION_INTERNAL | PERFORM_DELETION_CONCURRENTLY);
-		}
+		leftover = find_leftover(indexid);
+		if (OidIsValid(leftover))
+			drop_concurrently(leftover, context);
 		CommitTransactionCommand();
-	} while (OidIsValid(address.objectId));
+	} while (OidIsValid(leftover));
 }
 
 int

@@ -48,11 +48,27 @@ pub(super) fn compare(
     Ok((searched, differences))
 }
 
-/// Indexes that a member has set aside. It has all rows of their tables, and the others use them.
-const SET_ASIDE: &str = "SELECT format('%I.%I', nspname, relname)
+/// Indexes that are invalid on this server alone.
+const OWN_INVALID: &str = "SELECT format('%I.%I', nspname, relname)
     FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE NOT (indisvalid OR indisready OR indcheckxmin) AND indislive AND relkind = 'i'
-      AND relpersistence <> 't' AND relname !~ '_cc(new|old)[0-9]*$' ORDER BY 1";
+    WHERE NOT (indisvalid OR indcheckxmin) AND relkind = 'i' AND relpersistence <> 't'";
+const IS_COPY: &str = "relname ~ '_cc(new|old)[0-9]*$'";
+
+/// Describes what failed runs of REINDEX CONCURRENTLY have left in a database of this member.
+pub fn leftovers(
+    member: impl std::fmt::Display,
+    database: &mut Connection,
+) -> libpq::Result<Vec<String>> {
+    let rows = database.query(&format!(
+        "{OWN_INVALID} AND {IS_COPY} AND NOT EXISTS (
+            SELECT FROM pg_stat_progress_create_index WHERE datname = current_database()) ORDER BY 1"
+    ))?;
+    let describe = |row: &Row| {
+        let index = row.text(0);
+        format!("a failed REINDEX CONCURRENTLY has left index {index} on member {member}; drop it")
+    };
+    Ok(rows.iter().map(describe).collect())
+}
 
 /// Describes the indexes of a database that are valid in the group, but not on this member.
 pub fn invalid(
@@ -67,7 +83,9 @@ pub fn invalid(
 
 /// The names of the indexes of a database that its server has set aside, as SQL takes them.
 pub fn set_aside(database: &mut Connection) -> libpq::Result<Vec<String>> {
-    let rows = database.query(SET_ASIDE)?;
+    let rows = database.query(&format!(
+        "{OWN_INVALID} AND indislive AND NOT indisready AND NOT {IS_COPY} ORDER BY 1"
+    ))?;
     Ok(rows.iter().map(|row| row.text(0).to_owned()).collect())
 }
 

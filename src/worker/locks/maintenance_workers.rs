@@ -27,7 +27,7 @@ use std::hash::{BuildHasher, RandomState};
 /// Has the other members begin a job. The session must hold a strong lock on the table until the
 /// job has ended.
 pub fn delegate(work: Work) -> Result<Job> {
-    if shmem::group().all_run(Release::V0_5) {
+    if shmem::group().all_run(Release::V0_5) && !matches!(work, Work::Discard { .. }) {
         // The session's settings go through the total order, so that they also reach the members
         // that do the work later.
         let (relation, settings) = (work.relation(), Settings::of_session(true)?);
@@ -94,14 +94,18 @@ pub fn conclude(id: u64, work: Work) -> Result<()> {
 }
 
 fn order(flags: u16, message: &Message) -> Result<Gid> {
-    let number = membership::number();
-    inquiry::ordered(&detached::send_to(
-        number,
+    inquiry::ordered(&send(flags, message)?)
+}
+
+/// Sends a message to the helpers of this database, apart from any transaction.
+pub fn send(flags: u16, message: &Message) -> Result<detached::Sent> {
+    detached::send_to(
+        membership::number(),
         flags,
         MAINTENANCE,
         &message.encoded(),
         &[],
-    )?)
+    )
 }
 
 /// Fails if another member could not build an index of this transaction ahead of its commit. By the
@@ -166,6 +170,10 @@ fn failed(work: Work, member: MemberId, failure: &Failure) -> PgError {
     match work {
         Work::Build { index, .. } | Work::Rebuild { index, .. } => {
             build_failed(index, member, failure.sqlstate, &message)
+        }
+        Work::Discard { .. } => {
+            PgError::new("55000", format!("member {member} could not drop the index"))
+                .detail(format!("Its error is: {message} ({code})."))
         }
         _ => {
             let name = relation::name_of(work.table()).unwrap_or_default();

@@ -34,7 +34,7 @@ fn leftovers_stop_no_schema_change() {
         &["TRUNCATE t"],
         &["VACUUM FULL t", "REINDEX TABLE t"],
         &[
-            "DROP INDEX IF EXISTS t_v_ccnew",
+            "BEGIN; DROP INDEX IF EXISTS t_v_ccnew; COMMIT",
             "CREATE TABLE t_v_ccnew ()",
             "DROP TABLE t_v_ccnew",
         ],
@@ -68,6 +68,49 @@ fn leftovers_stop_no_schema_change() {
     let stray = "CHECKPOINT; SELECT f FROM pg_database d, pg_ls_dir('base/' || d.oid) f
         WHERE datname = 'app' AND CASE WHEN f ~ '^[0-9]+$' THEN pg_filenode_relation(0, f::oid) IS NULL END";
     assert_eq!(values(&group, stray), ["", ""]);
+}
+
+#[test]
+fn another_member_names_and_drops_a_leftover() {
+    let group = group("remote-leftovers", 3, TABLE);
+    cancel_reindex(&group, 2);
+    let mut status = std::process::Command::new(support::bin_dir().join("pgr"));
+    status.args(["status", &group.servers[2].url("app")]);
+    let said = String::from_utf8(status.output().expect("pgr").stdout).expect("text");
+    assert!(
+        said.contains("index public.t_v_ccnew on member 2"),
+        "{said}"
+    );
+
+    let mut client = group.client_with(3, "role", "pg_monitor");
+    let mut code = |sql: &str| {
+        let error = client.batch_execute(sql).err();
+        error.and_then(|error| Some(error.code()?.code().to_owned()))
+    };
+    let toast = value(
+        &group,
+        2,
+        "SELECT oid::regclass FROM pg_class WHERE relname ~ '^pg_toast.*_ccnew'",
+    );
+    for (sql, wanted, left) in [
+        ("DROP INDEX t_v_ccnew", Some("42501"), "4"),
+        ("RESET ROLE", None, "4"),
+        ("DROP INDEX t_v_ccnew, t_f", Some("0A000"), "4"),
+        ("DROP INDEX t_v_ccnew; SELECT 1 / 0", Some("0A000"), "4"),
+        ("DROP INDEX pg_catalog.t_v_ccnew", Some("42704"), "4"),
+        ("DROP INDEX t_v_ccnew", None, "3"),
+        ("DROP INDEX t_v_ccnew", Some("42704"), "3"),
+        (
+            "DROP INDEX CONCURRENTLY IF EXISTS public.t_f_ccnew",
+            None,
+            "2",
+        ),
+        (&format!("DROP INDEX {toast}"), None, "1"),
+    ] {
+        assert_eq!(code(sql).as_deref(), wanted, "{sql}");
+        assert_eq!(values(&group, LEFT), ["0", left, "0"], "{sql}");
+    }
+    assert_sound(&group);
 }
 
 #[test]
