@@ -110,6 +110,15 @@ fn every_member_builds_an_index_with_the_settings_of_the_session() {
     run(&mut client, "REINDEX INDEX CONCURRENTLY t_pkey");
     assert!(pgr(&group, &["verify"]).0);
     run(&mut client, "ALTER DATABASE app RESET role");
+    run(
+        &mut client,
+        "ALTER DATABASE app SET session_authorization = clerk",
+    );
+    assert!(pgr(&group, &["verify"]).0);
+    run(
+        &mut client,
+        "ALTER DATABASE app RESET session_authorization",
+    );
 }
 
 /// Whether `pgr` succeeds for the group's folder, and what it prints.

@@ -81,15 +81,21 @@ impl Connection {
             }
             (libpq.PQsetNoticeProcessor)(raw.as_ptr(), ignore_notice, ptr::null_mut());
         }
-        // A database's default role would take a superuser's rights. Others may need theirs.
+        // A database's default role or session user would take a superuser's rights. Others may
+        // need theirs.
+        let login = connection
+            .conninfo()
+            .get("user")
+            .unwrap_or_default()
+            .to_owned();
         if connection
-            .query_one(&format!("{SECURE}; SHOW role"))?
+            .query_one(&format!("{SECURE}; SELECT current_user"))?
             .text(0)
-            != "none"
+            != login
         {
             connection.execute(
-                "SELECT set_config('role', 'none', false) FROM pg_roles
-                 WHERE rolname = session_user AND rolsuper",
+                "SELECT set_config('session_authorization', rolname, false), set_config('role', 'none', false)
+                 FROM pg_stat_get_activity(pg_backend_pid()) JOIN pg_roles ON oid = usesysid WHERE rolsuper",
             )?;
         }
         Ok(connection)
