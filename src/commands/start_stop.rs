@@ -141,15 +141,15 @@ pub(super) fn configured() -> Result<String> {
     })
 }
 
+/// Why `wal_level = minimal` is refused.
+pub const NEEDS_WAL: &str = "replication needs \"wal_level\" to be \"replica\" or \"logical\"";
+
 pub(super) fn check_wal_level() -> Result<()> {
     // SAFETY: reads a setting.
     if unsafe { sys::pgr_shim_wal_is_minimal() } {
-        return Err(PgError::new(
-            "55000",
-            "replication needs \"wal_level\" to be \"replica\" or \"logical\"",
-        )
-        .detail("New members copy this server with a base backup.")
-        .hint("Set \"wal_level\" in postgresql.conf and restart the server."));
+        return Err(PgError::new("55000", NEEDS_WAL)
+            .detail("New members copy this server with a base backup.")
+            .hint("Set \"wal_level\" in postgresql.conf and restart the server."));
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use crate::capture::message::CONFIGURATION;
 use crate::capture::role_names::named_key;
 use crate::capture::transaction as captured;
 use crate::commands::start_stop;
+use crate::commands::start_stop::NEEDS_WAL;
 use crate::pg::configuration as pg;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
@@ -106,8 +107,7 @@ fn parameter(written: &CStr, value: Option<&CStr>) -> Result<Change> {
         }
         ("local_preload_libraries", Some(value)) => check_libraries(value, "$libdir/plugins/")?,
         ("wal_level", Some(value)) if value.to_bytes().eq_ignore_ascii_case(b"minimal") => {
-            let message = "replication needs \"wal_level\" to be \"replica\" or \"logical\"";
-            return Err(PgError::new("22023", message));
+            return Err(PgError::new("22023", NEEDS_WAL));
         }
         _ => {}
     }

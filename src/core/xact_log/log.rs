@@ -229,7 +229,10 @@ impl<S: Store> Log<S> {
 
     /// The number that this GID is going to get. All earlier GIDs must have had their turn.
     pub fn next_number(&self, group: GroupId, gid: Gid) -> Result<Number, S::Error> {
-        let head = self.head()?;
+        self.number_after(self.head()?, group, gid)
+    }
+
+    fn number_after(&self, head: Head, group: GroupId, gid: Gid) -> Result<Number, S::Error> {
         let again = self.counted_before(head, group, gid)?;
         Ok(again.unwrap_or(head.last + 1))
     }
@@ -242,8 +245,7 @@ impl<S: Store> Log<S> {
         state: State,
     ) -> Result<Number, S::Error> {
         let head = self.head()?;
-        let again = self.counted_before(head, turn.group, turn.gid)?;
-        let first = again.unwrap_or(head.last + 1);
+        let first = self.number_after(head, turn.group, turn.gid)?;
         // Entries only ever close, so it is enough if this catches up bit by bit.
         let from = head.first_open.max(head.floor).min(first);
         let mut first_open = first.min(from + CHUNK);

@@ -97,9 +97,9 @@ fn build_indexes(session: &mut Connection) -> libpq::Result<()> {
                 continue;
             }
         };
+        database.execute("SET statement_timeout = 0")?;
         for index in indexes::set_aside(&mut database)? {
             say(&format!("building index {index} of database {name}"));
-            database.execute("SET statement_timeout = 0")?;
             if let Err(error) = database.execute(&format!("REINDEX INDEX {index}")) {
                 say(&format!("warning: index {index} stays invalid: {error}"));
             }

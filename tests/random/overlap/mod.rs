@@ -74,7 +74,7 @@ pub fn test(tap: &mut Tap) {
         test.compared, test.passed
     ));
     assert!(
-        test.passed < SEEDS || test.compared * 2 > test.passed,
+        test.passed < SEEDS / 2 || test.compared * 2 > test.passed,
         "most scripts end early"
     );
 }

@@ -22,11 +22,12 @@ pgr_commit_time(TimestampTz own)
 	return unlikely(pgr_commit_gid.gid != 0) ? pgr_last_commit_time : own;
 }
 
-/* The group's time of the ROLLBACK PREPARED that this process carries out; otherwise 0. */
+/*
+ * The group's time of the ROLLBACK PREPARED that this process carries out;
+ * otherwise 0.  XACT_XINFO_IN_ORDER marks its record, and the GID follows in a
+ * commit record of its own.
+ */
 extern PGDLLIMPORT TimestampTz pgr_rollback_time;
-
-/* Marks the record of that.  The GID follows in a commit record of its own. */
-#define XACT_XINFO_IN_ORDER (XACT_XINFO_BESIDE_ORDER << 1)
 
 /* The time of the current ROLLBACK PREPARED, given the one of this server's clock. */
 static inline TimestampTz
