@@ -238,6 +238,11 @@ pub unsafe fn blockers(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     Ok(null())
 }
 
+/// `pg_stat_get_replication_loan_uses()`.
+pub fn loan_uses() -> u64 {
+    shmem::try_shared().map_or(0, |_| shmem::sessions().counters.loan_uses.load(Relaxed))
+}
+
 /// `pg_stat_get_replication_round_trips()`: one row for each purpose.
 ///
 /// # Safety

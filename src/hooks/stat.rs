@@ -63,3 +63,8 @@ unsafe extern "C" fn pg_stat_get_replication_round_trips(
     // SAFETY: PostgreSQL passes the call.
     boundary(|| unsafe { stat::round_trips(call) })
 }
+
+#[unsafe(no_mangle)]
+extern "C" fn pg_stat_get_replication_loan_uses(_call: sys::FunctionCallInfo) -> sys::Datum {
+    boundary(|| Ok(stat::loan_uses() as sys::Datum))
+}

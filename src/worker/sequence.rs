@@ -151,7 +151,10 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
     while let Some(fencing_token) = session::await_fencing_token()? {
         let is_confirmed = shmem::lock_state().is_confirmed(since_boot(), READ_LEASE);
         let (own, last_set, is_slow) = with_table(|table| {
-            let own = is_confirmed.then(|| table.next_value(space)).flatten();
+            let own = is_confirmed
+                .then(|| table.next_value(space))
+                .flatten()
+                .inspect(|_| loans::count_use(table, space));
             let is_slow = own.is_none() && table.is_slow(space);
             (own, table.head.stocks.last_set(), is_slow)
         });

@@ -5,12 +5,15 @@ use crate::recorder::Outcome;
 use crate::reload;
 use crate::sequence::{Sequence, Values};
 use crate::session_state::SessionState;
-use crate::wire::{Answer, Failure, Session};
-use crate::workload::Step;
+use crate::wire::{Answer, Failure, Session, TRIPS_BEFORE_LOAN};
+use crate::workload::{LENGTH, Step};
 
 /// Classes of SQLSTATEs that neither a conflict nor a fault explains: unsupported feature, invalid
 /// data, violated constraint, unknown name, internal error.
 const UNEXPECTED: [&str; 5] = ["0A", "22", "23", "42", "XX"];
+
+/// One of so many appends borrows the table first.
+const BORROWS_EVERY: u64 = 4;
 
 /// A session, and what must hold for it beside the isolation level.
 pub struct Client<'a> {
@@ -122,16 +125,29 @@ impl<'a> Client<'a> {
     }
 }
 
+/// Statements after which the rest of their request runs under a loan of the lists. Nobody reads
+/// the rows that they add.
+fn borrowing(key: u64, element: u64) -> String {
+    let first = (key * LENGTH + element) * TRIPS_BEFORE_LOAN;
+    let insert = |n| format!("INSERT INTO list VALUES (-{n}, '{{}}'); ");
+    (first..first + TRIPS_BEFORE_LOAN).map(insert).collect()
+}
+
 fn append(session: &mut Session, key: u64, element: u64, upsert: bool) -> Result<(), Failure> {
     let update = format!("elements = list.elements || {element}");
+    let mut first = match element.is_multiple_of(BORROWS_EVERY) {
+        true => borrowing(key, element),
+        false => String::new(),
+    };
     if !upsert {
-        let sql = format!("UPDATE list SET {update} WHERE key = {key}");
+        let first = std::mem::take(&mut first);
+        let sql = format!("{first}UPDATE list SET {update} WHERE key = {key}");
         if session.query(&sql)?.tag != "UPDATE 0" {
             return Ok(());
         }
     }
     let sql = format!(
-        "INSERT INTO list VALUES ({key}, '{{{element}}}') ON CONFLICT (key) DO UPDATE SET {update}"
+        "{first}INSERT INTO list VALUES ({key}, '{{{element}}}') ON CONFLICT (key) DO UPDATE SET {update}"
     );
     session.query(&sql).map(drop)
 }

@@ -73,6 +73,7 @@ impl<'a> Faults<'a> {
     pub fn rounds(&mut self, rounds: u32) {
         let long = rounds > 1;
         for _ in 0..rounds {
+            self.await_loans();
             let mut left = self.kinds();
             while !left.is_empty() {
                 let fault = left.swap_remove(self.rng.below(left.len() as u64) as usize);
@@ -90,6 +91,15 @@ impl<'a> Faults<'a> {
             }
         }
         self.go_on(MANY);
+    }
+
+    /// Fails unless clients use loans, where the level has any.
+    fn await_loans(&self) {
+        let uses = || support::away::loan_uses(&self.group.servers);
+        if self.load.level().locks() == "group" {
+            let before = uses();
+            wait_for(TIMEOUT, || (uses() > before).then_some(())).expect("a loan is used");
+        }
     }
 
     /// Faults of one member.

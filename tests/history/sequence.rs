@@ -2,7 +2,7 @@
 //! far apart, so a value tells which restart it follows.
 
 use crate::recorder::Outcome;
-use crate::wire::{Failure, Session};
+use crate::wire::{Failure, Session, TRIPS_BEFORE_LOAN};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
@@ -14,6 +14,7 @@ pub const RESET: &str = "ALTER SEQUENCE numbers RESTART;";
 #[derive(Clone, Copy, Debug)]
 pub enum Action {
     Next,
+    NextUnderLoan,
     /// By ALTER SEQUENCE, which a rollback undoes.
     Restart(u64),
     /// By setval, which takes effect at once and for good.
@@ -82,6 +83,13 @@ impl<'a> Sequence<'a> {
     ) -> Result<Option<String>, Failure> {
         match action {
             Action::Next => {}
+            Action::NextUnderLoan => {
+                let sql = "SELECT nextval('numbers');".repeat(2 * TRIPS_BEFORE_LOAN as usize);
+                let mut values = session.query(&sql)?.column.into_iter();
+                return Ok(
+                    values.find_map(|value| self.take(action, value.parse().expect("a number")))
+                );
+            }
             Action::Restart(n) => {
                 let first = start(n);
                 session.query(&format!("ALTER SEQUENCE numbers RESTART WITH {first}"))?;

@@ -11,6 +11,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+/// A session borrows after so many round trips in one request.
+pub const TRIPS_BEFORE_LOAN: u64 = 3;
+
 /// Why a statement has no result.
 #[derive(Debug)]
 pub enum Failure {

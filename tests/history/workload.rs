@@ -8,7 +8,7 @@ use support::rng::Rng;
 /// Lists that are in use at a time: few, so that transactions meet.
 const HOT: u64 = 12;
 /// Appends to a list until another takes its place, so that reads stay short.
-const LENGTH: u64 = 32;
+pub const LENGTH: u64 = 32;
 /// Most steps of a transaction.
 const STEPS: u64 = 4;
 /// Steps in a thousand that are not about lists.
@@ -73,7 +73,8 @@ impl Keys {
             12..24 => Step::Reload(reload::Action::Read),
             24 => Step::Sequence(sequence::Action::Restart(n)),
             25 => Step::Sequence(sequence::Action::SetValue(n)),
-            26..50 => Step::Sequence(sequence::Action::Next),
+            26..32 => Step::Sequence(sequence::Action::NextUnderLoan),
+            32..50 => Step::Sequence(sequence::Action::Next),
             _ => Step::SessionState(rng.pick(&[
                 session_state::Action::Set(n),
                 session_state::Action::SetConfig(n),

@@ -1,7 +1,7 @@
 //! Keeps the lead and all locks on one member, so that sessions of the others must ask for them.
 
 use super::{TIMEOUT, TestGroup, watch};
-use local_group::server::wait_for;
+use local_group::server::{Server, wait_for};
 use postgres::Client;
 
 /// Whether a suite keeps the lead and all homes on one member, and its statements on the others.
@@ -25,6 +25,16 @@ fn query(column: &str, purpose: &str) -> String {
 fn object_trips(client: &mut Client) -> Option<i64> {
     let row = client.query_one(&query("session_round_trips", "objects"), &[]);
     Some(row.ok()?.get(0))
+}
+
+/// How often the sessions of these servers have used a loan since each last started.
+pub fn loan_uses(servers: &[Server]) -> i64 {
+    let uses = |server| {
+        let sql = "SELECT pg_stat_get_replication_loan_uses()";
+        let row = watch(server, "postgres").and_then(|mut client| client.query_one(sql, &[]));
+        row.expect(sql).get::<_, i64>(0)
+    };
+    servers.iter().map(uses).sum()
 }
 
 impl TestGroup {

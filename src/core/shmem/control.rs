@@ -348,6 +348,8 @@ pub struct Counters {
     pub applied: AtomicU64,
     /// Transactions of this member whose changeset a helper applied.
     pub replays: AtomicU64,
+    /// Times that a session has taken locks or a value under a loan.
+    pub loan_uses: AtomicU64,
     /// Errors of helpers.
     pub helper_errors: AtomicU64,
     /// Errors of triggers fired for changes of other members.

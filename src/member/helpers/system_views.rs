@@ -124,7 +124,13 @@ struct Function {
     since: Release,
 }
 
-const FUNCTIONS: [Function; 11] = [
+const FUNCTIONS: [Function; 12] = [
+    Function {
+        name: "pg_stat_get_replication_loan_uses",
+        arguments: "",
+        rest: "RETURNS int8 STRICT VOLATILE PARALLEL RESTRICTED",
+        since: Release::V0_5,
+    },
     Function {
         name: "pg_stat_get_replication_round_trips",
         arguments: "",

@@ -7,7 +7,9 @@ use crate::pg::{guc, shmem};
 use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::key::Space;
 use pgr_core::locks::request::Question;
+use pgr_core::locks::table::Table;
 use pgr_core::session::wishes::Lendable;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Whether sessions ask for loans.
 #[must_use]
@@ -42,6 +44,13 @@ fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
     for (space, is_sequence) in with(|s| s.wishes.before_trip(keys, spaces)) {
         // If the queue is full, the session goes on without that loan.
         send(0, Question::Borrow { space, is_sequence });
+    }
+}
+
+/// Called when the session has taken locks or a value of this space without a question.
+pub fn count_use(table: &Table<'_>, space: Space) {
+    if !table.serves(space) {
+        shmem::sessions().counters.loan_uses.fetch_add(1, Relaxed);
     }
 }
 

@@ -127,6 +127,10 @@ impl Judge {
         });
     }
 
+    pub fn loan_uses(&mut self) -> i64 {
+        support::away::loan_uses(&self.servers().group.servers)
+    }
+
     /// All members are online and equal, and no session has been in the way of a helper.
     pub fn assert_healthy(&mut self) {
         let group = &self.servers().group;

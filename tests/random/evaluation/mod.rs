@@ -55,6 +55,9 @@ pub fn test(tap: &mut Tap) {
     tally.check();
     if tap.failed == failed_before {
         judge.assert_healthy();
+        if tally.scripts >= SAMPLE {
+            tap.loans("evaluation", judge.loan_uses());
+        }
     }
 }
 
