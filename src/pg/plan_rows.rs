@@ -100,6 +100,14 @@ impl Node {
         unsafe { list::cells(self.tables).iter().map(|cell| cell.oid_value) }
     }
 
+    /// Whether an UPDATE or DELETE runs functions or triggers of users between two of its rows.
+    pub fn runs_user_code(&self) -> Result<bool> {
+        // SAFETY: a live ModifyTable node; the shim only reads it.
+        guard::call(false, |out, e| unsafe {
+            sys::pgr_shim_runs_user_code(self, out, e)
+        })
+    }
+
     /// How many more rows its LIMIT takes, if it has one.
     #[must_use]
     pub fn rows_needed(&self) -> Option<usize> {

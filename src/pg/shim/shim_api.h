@@ -72,6 +72,8 @@ typedef struct PgrNode
 	bool		locks_only;
 	bool		skips;			/* SKIP LOCKED */
 	bool		has_triggers;	/* such as those of foreign keys */
+	bool		takes_all;		/* a copy yields exactly its rows, in this member's own order */
+	bool		deletes;
 	/* What the planner expects of its child. */
 	double		startup_cost;
 	double		total_cost;
@@ -731,6 +733,7 @@ extern int	pgr_shim_on_query_end(EState *estate, MemoryContextCallbackFunction f
 								  ErrorData **edata);
 extern int	pgr_shim_volatile_calls(PlannedStmt *statement, PgrCalls *out, ErrorData **edata);
 extern int	pgr_shim_locking_nodes(PlanState *root, List **out, ErrorData **edata);
+extern int	pgr_shim_runs_user_code(const PgrNode *node, bool *out, ErrorData **edata);
 extern int64 pgr_shim_rows_needed(const PgrNode *node);
 
 /* shim_plan_rows.c */

@@ -13,6 +13,7 @@
 #include "replication/postgres_r_ahead.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/rel.h"
 #include "utils/syscache.h"
 
 void
@@ -212,6 +213,13 @@ serial_call(TargetEntry *entry)
 	return OidIsValid(named_sequence(node)) ? node : NULL;
 }
 
+/* Does a node return its rows in the order of a unique index? */
+static bool
+scans_unique_index(PlanState *state)
+{
+	return IsA(state, IndexScanState) && ((IndexScanState *) state)->iss_RelationDesc->rd_index->indisunique;
+}
+
 /* Can a node return more than one row? */
 static bool
 has_many_rows(PlanState *state)
@@ -220,7 +228,7 @@ has_many_rows(PlanState *state)
 
 	if (IsA(state, ResultState))
 		return outerPlanState(state) != NULL;
-	if (!IsA(state, IndexScanState) || !scan->iss_RelationDesc->rd_index->indisunique ||
+	if (!scans_unique_index(state) ||
 		scan->iss_NumScanKeys != IndexRelationGetNumberOfKeyAttributes(scan->iss_RelationDesc))
 		return true;
 	for (int i = 0; i < scan->iss_NumScanKeys; i++)
@@ -258,6 +266,102 @@ describe_lock_rows(LockRowsState *state, PgrNode *node)
 	return list_length(node->tables) > 1 || has_many_rows(outerPlanState(state));
 }
 
+/* May a second run of this plan yield other rows, as with LIMIT or SKIP LOCKED? */
+static bool
+may_vary(PlanState *state, void *unused)
+{
+	switch (nodeTag(state))
+	{
+		case T_AggState:
+			if (((AggState *) state)->numaggs > 0)
+				return true;
+			break;
+		case T_AppendState:
+		case T_BitmapAndState:
+		case T_BitmapHeapScanState:
+		case T_BitmapIndexScanState:
+		case T_BitmapOrState:
+		case T_FunctionScanState:
+		case T_HashJoinState:
+		case T_HashState:
+		case T_IndexOnlyScanState:
+		case T_IndexScanState:
+		case T_MaterialState:
+		case T_MemoizeState:
+		case T_MergeAppendState:
+		case T_MergeJoinState:
+		case T_NestLoopState:
+		case T_ResultState:
+		case T_SeqScanState:
+		case T_SortState:
+		case T_SubqueryScanState:
+		case T_ValuesScanState:
+			break;
+		default:
+			return true;
+	}
+	return planstate_tree_walker(state, may_vary, NULL);
+}
+
+static bool
+is_of_user(Oid function, void *unused)
+{
+	return function >= FirstNormalObjectId;
+}
+
+static bool
+calls_user_code(Node *node, void *unused)
+{
+	return node != NULL &&
+		(IsA(node, CoerceToDomain) || check_functions_in_node(node, is_of_user, NULL) ||
+		 expression_tree_walker(node, calls_user_code, NULL));
+}
+
+static bool
+plan_calls_user_code(PlanState *state, void *unused)
+{
+	return calls_user_code((Node *) state->plan->targetlist, NULL) ||
+		calls_user_code((Node *) state->plan->qual, NULL) ||
+		planstate_tree_walker(state, plan_calls_user_code, NULL);
+}
+
+/* AFTER triggers fire when the statement has all its rows. */
+static bool
+table_runs_user_code(Relation table, bool deletes)
+{
+	TupleDesc	columns = RelationGetDescr(table);
+	TupleConstr *rules = columns->constr;
+
+	if (deletes)
+		return table->trigdesc != NULL && table->trigdesc->trig_delete_before_row;
+	for (int i = 0; rules != NULL && i < rules->num_check; i++)
+		if (calls_user_code(stringToNode(rules->check[i].ccbin), NULL))
+			return true;
+	for (int i = 0; rules != NULL && i < rules->num_defval; i++)
+		if (TupleDescAttr(columns, rules->defval[i].adnum - 1)->attgenerated &&
+			calls_user_code(stringToNode(rules->defval[i].adbin), NULL))
+			return true;
+	return table->trigdesc != NULL && table->trigdesc->trig_update_before_row;
+}
+
+static bool
+runs_user_code(const PgrNode *node)
+{
+	ModifyTableState *state = castNode(ModifyTableState, node->state);
+
+	for (int i = 0; i < state->mt_nrels; i++)
+		if (table_runs_user_code(state->resultRelInfo[i].ri_RelationDesc, node->deletes) ||
+			calls_user_code((Node *) state->resultRelInfo[i].ri_WithCheckOptions, NULL))
+			return true;
+	return plan_calls_user_code(&state->ps, NULL);
+}
+
+int
+pgr_shim_runs_user_code(const PgrNode *node, bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = runs_user_code(node));
+}
+
 /*
  * Describes a ModifyTable node.  Returns whether it may take its locks in more than
  * one request.
@@ -274,6 +378,10 @@ describe_modify_table(ModifyTableState *state, PgrNode *node)
 		node->tables = lappend_oid(node->tables, RelationGetRelid(table));
 		node->has_triggers |= table->trigdesc != NULL;
 	}
+	node->deletes = state->operation == CMD_DELETE;
+	node->takes_all = (node->deletes || state->operation == CMD_UPDATE) &&
+		state->ps.plan == state->ps.state->es_plannedstmt->planTree && !scans_unique_index(child) &&
+		!planstate_tree_walker(&state->ps, may_vary, NULL);
 	if (state->operation == CMD_INSERT)
 		foreach_node(TargetEntry, entry, child->plan->targetlist)
 		{

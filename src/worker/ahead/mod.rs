@@ -158,6 +158,7 @@ enum Intent {
     Change,
     Lock,
     LockOrSkip,
+    LockOrFail,
 }
 
 /// What prefetching has brought for the row that the heap is about to change or lock.
@@ -188,7 +189,9 @@ fn before_row(
             prefetch::keep_missing(&mut missing);
             let is_skipped =
                 |node: &NodeGuess| intent == Intent::LockOrSkip && node.is_busy(&missing);
-            news.has_asked |= node.before_row(if is_skipped(node) { &[] } else { &missing })?;
+            let needed = if is_skipped(node) { &[] } else { &missing[..] };
+            let waits = matches!(intent, Intent::Change | Intent::Lock);
+            news.has_asked |= node.before_row(needed, waits)?;
             news.is_busy = is_skipped(node);
             if news.has_asked || news.is_busy {
                 break;
@@ -203,7 +206,8 @@ fn before_row(
 pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
     let intent = match (usage, policy) {
         (Use::Lock(_), Policy::Skip) => Intent::LockOrSkip,
-        (Use::Lock(_), _) => Intent::Lock,
+        (Use::Lock(_), Policy::Fail) => Intent::LockOrFail,
+        (Use::Lock(_), Policy::Wait) => Intent::Lock,
         _ => Intent::Change,
     };
     let locks = |relation: &Relation| {

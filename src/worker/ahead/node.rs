@@ -9,10 +9,10 @@ use crate::pg::plan_rows::{Node, Plan, Rows, Serial};
 use crate::pg::{guess, shmem};
 use crate::process::membership;
 use crate::worker::locks::session::{self, Asker};
-use crate::worker::locks::{loans, prefetch};
+use crate::worker::locks::{loans, prefetch, rows};
 use crate::worker::sequence;
 use pgr_core::locks::ahead::{Ahead, Choice, PREFETCH_MAX, SerialKey};
-use pgr_core::locks::key::{Lock, Space};
+use pgr_core::locks::key::{Lock, Mode, Space};
 use std::collections::BTreeSet;
 use std::ffi::CStr;
 
@@ -26,6 +26,9 @@ const SPARE_GROWTH: usize = 8;
 /// needed one round trip for every this many units of the planner's cost. A long search for a few
 /// rows thus runs only once.
 const COST_PER_TRIP: f64 = 10_000.0;
+/// A statement that asks for all its rows or none waits for so many holders, one after the other.
+/// Then it goes on row by row, so that short transactions can't keep it out for ever.
+const HOLDERS_MAX: usize = 16;
 
 /// The volatile functions that return at once and wait for nobody, by their names in C. A statement
 /// that calls any other volatile function does not prefetch. It could keep the locks of later rows
@@ -73,6 +76,8 @@ pub(super) struct NodeGuess {
     /// The number of rows that the heap's hooks have reported. One row may be reported several
     /// times.
     reported: usize,
+    /// The number of the transaction's row locks before the node's first one.
+    held_before: u32,
     /// The number of values that each serial column has taken.
     taken: Vec<usize>,
     /// The value of `prefetch::generation` at the node's last request.
@@ -96,6 +101,7 @@ impl NodeGuess {
             tables: node.tables().collect(),
             stage: Stage::Waiting(0),
             reported: 0,
+            held_before: rows::count(),
             taken: vec![0; node.serials().len()],
             generation: prefetch::generation(),
             is_answered: false,
@@ -120,14 +126,19 @@ impl NodeGuess {
     }
 
     /// Called before the heap works on a row, with those of its locks that would cost a round trip.
-    /// Returns whether the session has asked ahead.
-    pub fn before_row(&mut self, missing: &[Lock]) -> Result<bool> {
+    /// `waits` says that the heap would wait for them. Returns whether the session has asked ahead.
+    pub fn before_row(&mut self, missing: &[Lock], waits: bool) -> Result<bool> {
         let row = self.reported;
         self.reported += 1;
         if !self.is_due(missing, row) {
             return Ok(false);
         }
-        let count = self.resized(row);
+        let takes_all = waits && self.node.takes_all && rows::count() == self.held_before;
+        let count = if takes_all {
+            PREFETCH_MAX
+        } else {
+            self.resized(row)
+        };
         let found = self.attempt(|window| match window.open.is_empty() {
             true => window.seek(missing, row, count).map(Some),
             false => Ok(None),
@@ -142,7 +153,37 @@ impl NodeGuess {
             true => self.choose(),
             false => self.ask(missing),
         }?;
+        // A user's code could tell that the statement waits before its earlier rows are done.
+        if takes_all && is_found && self.refused.is_some() && !self.node.runs_user_code()? {
+            self.await_all()?;
+        }
         Ok(self.is_answered)
+    }
+
+    /// Waits until the session has the locks of all foreseen rows, and has none of them meanwhile.
+    ///
+    /// Members store their rows in different orders. So two equal statements that each waited with
+    /// the rows before the busy one could deadlock, which they never do on one server. The session
+    /// waits only for holders that the executor would come to as well.
+    fn await_all(&mut self) -> Result<()> {
+        for _ in 0..HOLDERS_MAX {
+            let is_due = self.is_answered && self.foreseen().rows() > 1;
+            let Some(busy) = self.refused.filter(|l| is_due && l.mode != Mode::Insert) else {
+                break;
+            };
+            // The guess may be wrong that an UPDATE changes a key. If it does not, the executor
+            // passes those who only refer to the row.
+            let mode = match busy.mode {
+                Mode::Write if !self.node.deletes => Mode::NoKeyWrite,
+                mode => mode,
+            };
+            rows::await_free(Lock { mode, ..busy })?;
+            // Under a loan, the session would take its rows one by one.
+            loans::end();
+            self.attempt(|window| window.foresee(PREFETCH_MAX))?;
+            self.ask(&[])?;
+        }
+        Ok(())
     }
 
     /// Called before nextval.

@@ -274,6 +274,17 @@ pub fn await_conflict(rel: Handle, place: Place, usage: Use) -> Result<bool> {
     await_duplicate(rel, place)
 }
 
+/// Waits until no session of another member holds a row against this lock, and does not keep it.
+pub fn await_free(lock: Lock) -> Result<()> {
+    acquire(&[lock], WaitPolicy::Wait {}, false).map(drop)
+}
+
+/// The number of the transaction's row locks.
+#[must_use]
+pub fn count() -> u32 {
+    with(|s| s.transaction.rows)
+}
+
 fn begin_try() {
     with(|s| s.transaction.tried = s.transaction.tried.or(Some(s.transaction.rows)));
     group_locks::set_tries_row(true);

@@ -467,7 +467,7 @@ fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
 }
 
 #[test]
-fn a_deadlock_of_equal_statements_names_the_order_of_rows() {
+fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
     let init = "CREATE TABLE note (id int4 PRIMARY KEY, seen int4);
         CREATE FUNCTION one() RETURNS int4 LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'";
     let group = with_home("equal-statements", init);
@@ -487,9 +487,48 @@ fn a_deadlock_of_equal_statements_names_the_order_of_rows() {
         run(&mut home, "COMMIT");
         waiting.map(|waiting| waiting.0.join().expect("a session").1.err())
     };
+    let mut check = group.client(1);
+    for (statement, sum) in [
+        ("UPDATE note SET seen = seen + 1", 6),
+        ("DELETE FROM note WHERE seen = 0", 0),
+    ] {
+        let errors = race(statement);
+        assert!(errors.iter().all(Option::is_none), "{errors:?}");
+        let seen = "SELECT coalesce(sum(seen), count(*)) FROM note";
+        assert_eq!(number(&mut check, seen), sum);
+    }
     let errors = race("UPDATE note SET seen = seen + one()");
     let victim = errors.iter().flatten().next().and_then(|e| e.as_db_error());
     let detail = victim.and_then(|e| e.detail()).expect("a deadlock");
     assert!(detail.contains("in opposite orders"), "{detail}");
+
+    // A statement waits for no holder that it would pass on one server.
+    run(
+        &mut check,
+        "CREATE UNIQUE INDEX ON note (id, seen); CREATE FUNCTION same(n int4) RETURNS int4
+        IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n; END'",
+    );
+    run(
+        &mut check,
+        "BEGIN; SELECT FROM note WHERE id = 1 FOR KEY SHARE",
+    );
+    let mut away = group.client_with(AWAY, "lock_timeout", "'1min'");
+    run(&mut away, "UPDATE note SET seen = same(seen)");
+    let free = "SELECT id FROM note FOR UPDATE SKIP LOCKED";
+    run(&mut away, &format!("DELETE FROM note WHERE id IN ({free})"));
+    run(&mut check, "COMMIT");
+
+    // Nor does it wait for a row that a trigger keeps it from reaching.
+    run(&mut away, "TRUNCATE note; INSERT INTO note VALUES (1, 0), (2, 0), (3, 0);
+        CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';
+        CREATE TRIGGER refuse BEFORE UPDATE OR DELETE ON note FOR EACH ROW EXECUTE FUNCTION refuse()");
+    run(
+        &mut check,
+        "BEGIN; SELECT FROM note WHERE id = 3 FOR UPDATE",
+    );
+    for statement in ["UPDATE note SET seen = 1", "DELETE FROM note"] {
+        super::fails(&mut away, statement, "22012");
+    }
+    run(&mut check, "COMMIT");
     group.assert_identical();
 }
