@@ -5,6 +5,7 @@ use super::relation::Handle;
 use super::sys;
 use std::ffi::{CStr, c_int};
 use std::ptr;
+use std::time::Duration;
 
 /// Sets an index aside when the current transaction commits, and returns its name. `None` if there
 /// is no such index, or if it holds the identity of rows.
@@ -76,10 +77,12 @@ pub fn pages(table: Handle) -> Result<u32> {
     })
 }
 
-/// Locks a table in SHARE mode. Writers queue behind the request for a limited time only.
-pub fn lock_out_writers(table: u32) -> Result<()> {
+/// Locks a table in SHARE mode, if that is possible within this time.
+pub fn try_share_lock(table: u32, timeout: Duration) -> Result<bool> {
     // SAFETY: called in a transaction.
-    guard::call0(|e| unsafe { sys::pgr_shim_lock_out_writers(table, e) })
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_try_share_lock(table, timeout.as_millis() as c_int, out, e)
+    })
 }
 
 /// Removes the mark of a new index that this session is about to make valid.

@@ -12,11 +12,19 @@
 use crate::capture::maintenance::{self, Message};
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{rebuild, relation, shmem, sys};
+use crate::pg::{group_locks, rebuild, relation, shmem, sys};
+use crate::process::wait::Wait;
 use crate::worker::locks::maintenance_workers;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::job::{Job, Work};
 use pgr_core::mode::Release;
+use std::time::{Duration, Instant};
+
+/// How long writers queue behind the first request for the table, and behind any.
+const FIRST_WAIT: Duration = Duration::from_millis(100);
+const LONGEST_WAIT: Duration = Duration::from_millis(800);
+/// Writers then go on for so many times as long.
+const PAUSE_FACTOR: u32 = 4;
 
 /// Whether this table can get a unique index concurrently without all members. Nobody else can
 /// check the rows that a member has in a local unlogged table.
@@ -49,7 +57,7 @@ impl Absence {
             (_, Work::Build { table, index }) if is_tolerated(table)? => (table, index),
             (Some(member), _) => return Err(missed_by(*member)),
         };
-        rebuild::lock_out_writers(table)?;
+        lock_out_writers(table)?;
         scope::within(Scope::Schema, || {
             // The changeset gets the keys of the lock only in this scope.
             relation::lock(table, sys::ShareLock as i32)?;
@@ -66,6 +74,25 @@ impl Absence {
             None => Ok(()),
         }
     }
+}
+
+/// A request that waited for a long transaction would hold up all other writers, which CONCURRENTLY
+/// must not do. So it is withdrawn again and again.
+fn lock_out_writers(table: u32) -> Result<()> {
+    let (begun, mut wait) = (Instant::now(), FIRST_WAIT);
+    while !rebuild::try_share_lock(table, wait)? {
+        if group_locks::lock_timeout().is_some_and(|timeout| begun.elapsed() >= timeout) {
+            return Err(PgError::new(
+                "55P03",
+                "canceling statement due to lock timeout",
+            ));
+        }
+        Wait::on(sys::WAIT_EVENT_REPLICATION_INDEX_BUILD)
+            .at_most(PAUSE_FACTOR * wait)
+            .until(|| Ok(false))?;
+        wait = LONGEST_WAIT.min(2 * wait);
+    }
+    Ok(())
 }
 
 fn missed_by(member: MemberId) -> PgError {

@@ -15,25 +15,17 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_index.h"
 #include "commands/progress.h"
-#include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/lmgr.h"
-#include "storage/proc.h"
-#include "utils/fmgrprotos.h"
 #include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
-#include "utils/timestamp.h"
 
 #include "shim_rebuild.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
-
-/* How long writers queue behind the first request for a table, and behind any, in ms. */
-#define FIRST_LOCK_WAIT 100
-#define LONGEST_LOCK_WAIT 800
 
 static void
 next_new(Oid after, PgrNewIndex *out)
@@ -112,8 +104,7 @@ set_timeout(const char *name, int ms)
 							 true, 0, false);
 }
 
-/* Returns the error if the lock was not granted within so many ms. */
-static ErrorData *
+static bool
 try_share_lock(Oid table, int timeout)
 {
 	MemoryContext context = CurrentMemoryContext;
@@ -122,8 +113,8 @@ try_share_lock(Oid table, int timeout)
 	int			level = NewGUCNestLevel();
 
 	set_timeout("lock_timeout", timeout);
-	/* A writer may wait for this session, and no request lasts for the usual time. */
-	set_timeout("deadlock_timeout", LONGEST_LOCK_WAIT / 2);
+	/* A writer may wait for this session, and the request does not last for the usual time. */
+	set_timeout("deadlock_timeout", Max(timeout / 2, 1));
 	BeginInternalSubTransaction(NULL);
 	MemoryContextSwitchTo(context);
 	if (request_share_lock(table, &error))
@@ -133,36 +124,20 @@ try_share_lock(Oid table, int timeout)
 	MemoryContextSwitchTo(context);
 	CurrentResourceOwner = owner;
 	AtEOXact_GUC(false, level);
-	return error;
+	if (error == NULL)
+		return true;
+	if (error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
+		ReThrowError(error);
+	FreeErrorData(error);
+	InvalidateCatalogSnapshot();
+	return false;
 }
 
-/*
- * A request that waited for a long transaction would hold up all other writers,
- * which CONCURRENTLY must not do.  So it is withdrawn again and again.
- */
-static void
-lock_out_writers(Oid table)
-{
-	TimestampTz begun = GetCurrentTimestamp();
-	int			timeout = FIRST_LOCK_WAIT;
-	ErrorData  *error;
-
-	while ((error = try_share_lock(table, timeout)) != NULL)
-	{
-		if (error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE ||
-			(LockTimeout > 0 && TimestampDifferenceExceeds(begun, GetCurrentTimestamp(), LockTimeout)))
-			ReThrowError(error);
-		FreeErrorData(error);
-		InvalidateCatalogSnapshot();
-		DirectFunctionCall1(pg_sleep, Float8GetDatum(4 * timeout / 1000.0));
-		timeout = Min(2 * timeout, LONGEST_LOCK_WAIT);
-	}
-}
-
+/* Locks a table in SHARE mode, if that is possible within so many ms. */
 int
-pgr_shim_lock_out_writers(Oid table, ErrorData **edata)
+pgr_shim_try_share_lock(Oid table, int timeout, bool *out, ErrorData **edata)
 {
-	GUARD(lock_out_writers(table));
+	GUARD(*out = try_share_lock(table, timeout));
 }
 
 /* Removes the mark of a new index that is about to become valid. */

@@ -299,7 +299,7 @@ fn a_unique_index_is_built_concurrently_while_a_member_is_away() {
         let (mut reader, build) = held_up(sql);
         let writer = session(&group, 1, "BEGIN; UPDATE t SET v = -v WHERE id = 1");
         run(&mut reader, "COMMIT");
-        await_waiting(&group, 2, "PgSleep");
+        await_waiting(&group, 2, "ReplicationIndexBuild");
         (writer, build)
     };
     let (mut writer, build) = behind_writer("CREATE UNIQUE INDEX CONCURRENTLY one ON t (v)");
