@@ -92,7 +92,7 @@ fn a_restore_names_the_index_that_its_member_had_yet_to_build() {
     let behind = &group.servers[2];
     behind.stop(StopMode::Fast).expect("stop");
     let function = format!(
-        "INSERT INTO t VALUES (1, 'x'); CREATE FUNCTION f(i int8) RETURNS int8 IMMUTABLE LANGUAGE plpgsql AS
+        "CREATE FUNCTION f(i int8) RETURNS int8 IMMUTABLE LANGUAGE plpgsql AS
         $$BEGIN PERFORM pg_sleep(1000) WHERE current_setting('port') = '{}'; RETURN i; END$$",
         behind.port
     );

@@ -75,7 +75,7 @@ fn another_member_names_and_drops_a_leftover() {
     let group = group("remote-leftovers", 3, TABLE);
     cancel_reindex(&group, 2);
     let mut status = std::process::Command::new(support::bin_dir().join("pgr"));
-    status.args(["status", &group.servers[2].url("app")]);
+    status.args(["status", "-D"]).arg(&group.dir);
     let said = String::from_utf8(status.output().expect("pgr").stdout).expect("text");
     assert!(
         said.contains("index public.t_v_ccnew on member 2"),
