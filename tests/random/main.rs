@@ -98,14 +98,6 @@ impl Tap {
             Err(why) => self.fail(&name, &why),
         }
     }
-
-    /// Tests that a run has taken locks under loans.
-    fn loans(&mut self, run: &str, uses: i64) {
-        match uses {
-            0 => self.fail(&format!("{run}, with loans"), "no loan was used"),
-            _ => self.pass(&format!("{run}, with loans # {uses} uses")),
-        }
-    }
 }
 
 fn show(text: &str) {

@@ -56,7 +56,7 @@ pub fn test(tap: &mut Tap) {
     if tap.failed == failed_before {
         judge.assert_healthy();
         if tally.scripts >= SAMPLE {
-            tap.loans("evaluation", judge.loan_uses());
+            assert!(judge.loan_uses() > 0, "no loan was used");
         }
     }
 }

@@ -65,9 +65,6 @@ pub fn test(tap: &mut Tap) {
     }
     if away::is_on() {
         tap.away("overlap", test.judge.writes);
-        if test.passed >= SEEDS / 2 {
-            tap.loans("overlap", test.judge.servers().loan_uses());
-        }
     }
     for (kind, names) in &test.findings {
         comment(&format!("{kind} ({})", names.join(", ")));

@@ -28,10 +28,6 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub fn loan_uses(&self) -> i64 {
-        support::away::loan_uses(&self.group.servers)
-    }
-
     pub fn start() -> Servers {
         let mut options = support::options(MEMBERS);
         options.configuration += CONFIGURATION;
