@@ -5,6 +5,8 @@ use crate::pg::commit_gid::Commit;
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::shmem;
 use crate::pg::victim::Cause;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::header::FLAG_DETACHED;
 use std::cell::Cell;
 
 const GIVES_WAY: &str = "a transaction without a place in the order gives way";
@@ -50,7 +52,10 @@ pub(super) fn commit_of(request: &Request) -> Commit {
 /// Notes that this helper applies a changeset which has its place in the order.
 pub(super) fn apply(request: &Request) {
     LAST.set(Some(commit_of(request)));
-    (shmem::applied().last_changesets).note(request.origin, request.gid);
+    let changeset = Changeset::reopen(&request.changeset, request.outline);
+    if !changeset.is_ok_and(|changeset| changeset.header().flags & FLAG_DETACHED != 0) {
+        (shmem::applied().last_changesets).note(request.origin, request.gid);
+    }
     set(Some(Cause {
         gid: request.gid,
         origin: request.origin,

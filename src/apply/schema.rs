@@ -91,6 +91,7 @@ impl Applier<'_> {
         self.begin_schema()?;
         self.show_written()?;
         self.schema.files.finish()?;
+        self.build_missed()?;
         self.schema.local.finish()
     }
 

@@ -166,7 +166,10 @@ impl Server for Postgres {
             .collect();
         let waits = || {
             let mut waits = Vec::new();
-            for slot in slots.values() {
+            for (pid, slot) in &slots {
+                if self.backend_state(*slot).is_yielding(pid.cast_unsigned()) {
+                    continue;
+                }
                 let (since, pids) = group_locks::blocking_pids(*slot)?;
                 let leader = self.leader(*slot);
                 if leader != *slot && (since != 0 || self.backend_state(*slot).is_waiting()) {

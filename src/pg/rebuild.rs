@@ -85,6 +85,12 @@ pub fn try_share_lock(table: u32, timeout: Duration) -> Result<bool> {
     })
 }
 
+/// Waits for the present writers of a table on all members, and keeps out no new ones.
+pub fn await_writers(table: u32) -> Result<()> {
+    // SAFETY: called in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_await_writers(table, e) })
+}
+
 /// Removes the mark of a new index that this session is about to make valid.
 pub fn finish_new(index: u32) -> Result<()> {
     // SAFETY: called in a transaction.

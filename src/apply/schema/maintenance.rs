@@ -77,7 +77,10 @@ impl Applier<'_> {
             }
             Message::Due { work, .. } => self.catch_up_on(work),
             Message::Missed { id, .. } if has_done(id) => Ok(()),
-            Message::Missed { table, index, .. } => self.reindex(table, index),
+            Message::Missed { table, index, .. } => {
+                self.schema.missed = Some((table, index));
+                self.catch_up_on(Work::Build { table, index })
+            }
             Message::FindLeftover { schema, name } => find_leftover(schema, name),
             Message::HasLeftover {
                 question,
@@ -95,6 +98,18 @@ impl Applier<'_> {
             }
         })?;
         self.show()
+    }
+
+    /// Builds the index of [`Message::Missed`], which the changeset has set aside here. It must be
+    /// in that state, because only then does the build keep older snapshots from using it. A member
+    /// with clients builds it in the background, so that their reads go on.
+    pub(super) fn build_missed(&mut self) -> Result<()> {
+        match self.schema.missed.take() {
+            Some((table, index)) if !shmem::group().is_open() => {
+                self.memory.within(|| self.reindex(table, index))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// An index that can't be built again may have wrong entries, so it is set aside.

@@ -28,6 +28,8 @@ pub(in crate::apply) struct SchemaChange {
     pub(super) dropped: HashSet<u32>,
     /// The origin's settings, for building indexes.
     pub(super) settings: Settings,
+    /// A table, and its unique index that the other members have built without this one.
+    pub(super) missed: Option<(u32, u32)>,
 }
 
 impl SchemaChange {

@@ -290,6 +290,8 @@ pub struct BackendLockState {
     is_watched: AtomicBool,
     /// It waits for a lock of the group. Only views read this.
     is_waiting: AtomicBool,
+    /// Its PID while it asks for a lock that it will give up without an error; otherwise 0.
+    yielding_pid: AtomicU32,
 }
 
 impl BackendLockState {
@@ -339,6 +341,18 @@ impl BackendLockState {
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         self.is_waiting.load(Relaxed)
+    }
+
+    /// Says that the process with this PID will withdraw its next request by itself, so that the
+    /// request closes no deadlock. 0 ends that.
+    pub fn set_yielding(&self, pid: u32) {
+        self.yielding_pid.store(pid, SeqCst);
+    }
+
+    /// Whether [`BackendLockState::set_yielding`] has said so of this process.
+    #[must_use]
+    pub fn is_yielding(&self, pid: u32) -> bool {
+        self.yielding_pid.load(SeqCst) == pid
     }
 
     /// Returns false if the session was watched already.

@@ -480,6 +480,7 @@ extern int	pgr_shim_command_name(Node *statement, const char **out, ErrorData **
 extern int	pgr_shim_boolean_option(DefElem *option, bool *out, ErrorData **edata);
 
 /* shim_new_index.c */
+extern int	pgr_shim_await_writers(Oid table, ErrorData **edata);
 extern int	pgr_shim_try_share_lock(Oid table, int timeout, bool *out, ErrorData **edata);
 extern int	pgr_shim_next_new(Oid after, PgrNewIndex *out, ErrorData **edata);
 extern int	pgr_shim_build_again(ErrorData **edata);

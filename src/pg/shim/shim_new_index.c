@@ -15,6 +15,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_index.h"
 #include "commands/progress.h"
+#include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/lmgr.h"
 #include "utils/guc.h"
@@ -97,13 +98,6 @@ request_share_lock(Oid table, ErrorData **edata)
 	GUARD(LockRelationOid(table, ShareLock));
 }
 
-static void
-set_timeout(const char *name, int ms)
-{
-	(void) set_config_option(name, psprintf("%d", ms), PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE,
-							 true, 0, false);
-}
-
 static bool
 try_share_lock(Oid table, int timeout)
 {
@@ -112,9 +106,8 @@ try_share_lock(Oid table, int timeout)
 	ErrorData  *error = NULL;
 	int			level = NewGUCNestLevel();
 
-	set_timeout("lock_timeout", timeout);
-	/* A writer may wait for this session, and the request does not last for the usual time. */
-	set_timeout("deadlock_timeout", Max(timeout / 2, 1));
+	(void) set_config_option("lock_timeout", psprintf("%d", timeout), PGC_USERSET, PGC_S_SESSION,
+							 GUC_ACTION_SAVE, true, 0, false);
 	BeginInternalSubTransaction(NULL);
 	MemoryContextSwitchTo(context);
 	if (request_share_lock(table, &error))
@@ -129,7 +122,6 @@ try_share_lock(Oid table, int timeout)
 	if (error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
 		ReThrowError(error);
 	FreeErrorData(error);
-	InvalidateCatalogSnapshot();
 	return false;
 }
 
@@ -138,6 +130,15 @@ int
 pgr_shim_try_share_lock(Oid table, int timeout, bool *out, ErrorData **edata)
 {
 	GUARD(*out = try_share_lock(table, timeout));
+}
+
+int
+pgr_shim_await_writers(Oid table, ErrorData **edata)
+{
+	LOCKTAG		tag;
+
+	SET_LOCKTAG_RELATION(tag, MyDatabaseId, table);
+	GUARD(InvalidateCatalogSnapshot(); WaitForLockers(tag, ShareLock, true));
 }
 
 /* Removes the mark of a new index that is about to become valid. */

@@ -115,7 +115,7 @@ fn discard(&Leftover { member, table, oid }: &Leftover, name: &str) -> Result<()
         leftover: oid,
     })?;
     maintenance_workers::collect(&job)?.map_or(Ok(()), Err)?;
-    if maintenance_workers::absentees()?.contains(&member) {
+    if !maintenance_workers::finishers()?.contains(&member) {
         let message = format!("member {member}, which has index \"{name}\", is away or behind");
         return Err(PgError::new("55000", message).hint("Try again when it is online."));
     }

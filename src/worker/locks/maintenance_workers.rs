@@ -9,7 +9,6 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::settings::Settings;
 use crate::pg::{maintenance_worker, relation, shmem};
 use crate::process::membership;
-use crate::process::view::others;
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::{barrier, detached, inquiry};
 use pgr_core::changeset::header::FLAG_SCHEMA;
@@ -70,14 +69,12 @@ pub fn collect(job: &Job) -> Result<Option<PgError>> {
     }
 }
 
-/// The members with data that have not done the job for which `collect` has waited last.
-pub fn absentees() -> Result<Vec<MemberId>> {
-    let results = results()?;
-    Ok(others()
-        .iter()
-        .map(|member| member.id)
-        .filter(|id| results.get(id) != Some(&None))
-        .collect())
+/// The members that have done the job for which `collect` has waited last.
+pub fn finishers() -> Result<Vec<MemberId>> {
+    let succeeded = results()?
+        .into_iter()
+        .filter(|(_, failure)| failure.is_none());
+    Ok(succeeded.map(|(member, _)| member).collect())
 }
 
 /// Tells the members that have not done the job with this id to do its work by themselves.

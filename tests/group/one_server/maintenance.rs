@@ -6,6 +6,8 @@ use super::{
 };
 use crate::held::await_waiting;
 use local_group::server::StopMode;
+use nix::sys::signal::Signal;
+use postgres::Client;
 use support::TestGroup;
 
 const FILE: &str = "SELECT pg_relation_filenode('t_pkey')";
@@ -279,27 +281,75 @@ fn a_rollback_to_a_savepoint_frees_the_table_on_all_members() {
     group.assert_identical();
 }
 
+/// A concurrent build on member 2 that has filled its index, and the reader for which it waits.
+fn held_up(group: &TestGroup, sql: &str) -> (Client, Waiting) {
+    let reader = session(group, 2, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT");
+    let build = Waiting::begin_locally(group, 2, group.client(2), sql);
+    let waits = "SELECT count(*) FROM pg_stat_progress_create_index
+        WHERE phase = 'waiting for old snapshots'";
+    await_any(&mut watcher(group, 2), waits);
+    (reader, build)
+}
+
+#[test]
+fn a_member_that_has_missed_a_unique_build_keeps_its_readers_and_adds_no_duplicate() {
+    let mut group = three("unique-missed", &[TABLE, "UPDATE t SET v = id"].concat());
+    group.keep_locks_on(1);
+    let mut old = session(
+        &group,
+        3,
+        "SET enable_seqscan = off; BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT",
+    );
+    group.execute(1, "UPDATE t SET v = -1 WHERE id = 1");
+    group.servers[2].signal_all(Signal::SIGSTOP).expect("pause");
+    group.execute(2, "CREATE UNIQUE INDEX CONCURRENTLY one ON t (v)");
+    group.servers[2]
+        .signal_all(Signal::SIGCONT)
+        .expect("resume");
+    group.wait_in_step(support::TIMEOUT).expect("it catches up");
+    assert_eq!(text(&mut old, "SELECT id FROM t WHERE v = 1"), "1");
+    drop(old);
+    await_any(
+        &mut group.client(3),
+        "SELECT bool_and(indisvalid)::int4 FROM pg_index",
+    );
+    group.await_online(3);
+    fails(
+        &mut group.client(3),
+        "INSERT INTO t VALUES (11, 2)",
+        "23505",
+    );
+
+    let (mut reader, build) = held_up(&group, "CREATE UNIQUE INDEX CONCURRENTLY two ON t (abs(v))");
+    group.join(&mut |_| {}).expect("a fourth member");
+    group.execute(4, "INSERT INTO t VALUES (11, -2)");
+    group.execute(4, "ALTER DATABASE app STOP REPLICATION");
+    await_any(
+        &mut group.client(2),
+        "SELECT (count(*) = 3)::int4 FROM pg_stat_replication_members",
+    );
+    run(&mut reader, "COMMIT");
+    build.ends_with("55000");
+}
+
 #[test]
 fn a_unique_index_is_built_concurrently_while_a_member_is_away() {
     let group = three("unique-away", &[TABLE, "UPDATE t SET v = id"].concat());
+    group.keep_locks_on(1);
     group.servers[2].stop(StopMode::Fast).expect("stop");
     let twice = "CREATE UNIQUE INDEX CONCURRENTLY twice ON t ((v / 2))";
     fails(&mut group.client(2), twice, "23505");
     group.execute(2, "DROP INDEX twice");
-    // The statement waits for the snapshot after its build, and then for the lock of the table.
-    let held_up = |sql| {
-        let reader = session(&group, 2, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT");
-        let build = Waiting::begin_locally(&group, 2, group.client(2), sql);
-        let waits = "SELECT count(*) FROM pg_stat_progress_create_index
-            WHERE phase = 'waiting for old snapshots'";
-        await_any(&mut watcher(&group, 2), waits);
-        (reader, build)
-    };
     let behind_writer = |sql| {
-        let (mut reader, build) = held_up(sql);
-        let writer = session(&group, 1, "BEGIN; UPDATE t SET v = -v WHERE id = 1");
+        let (mut reader, build) = held_up(&group, sql);
+        let mut writer = session(&group, 2, "BEGIN; UPDATE t SET v = -v WHERE id = 1");
+        let pid = number(&mut writer, "pg_backend_pid()");
         run(&mut reader, "COMMIT");
-        await_waiting(&group, 2, "ReplicationIndexBuild");
+        let waits = format!(
+            "SELECT count(*) FROM pg_stat_activity
+            WHERE wait_event = 'virtualxid' AND {pid} = ANY (pg_blocking_pids(pid))"
+        );
+        await_any(&mut reader, &waits);
         (writer, build)
     };
     let (mut writer, build) = behind_writer("CREATE UNIQUE INDEX CONCURRENTLY one ON t (v)");
@@ -307,7 +357,23 @@ fn a_unique_index_is_built_concurrently_while_a_member_is_away() {
         2,
         "SET lock_timeout = '1min'; INSERT INTO t VALUES (11, 11)",
     );
+    // The next request for the table closes a circle with two writers, and must abort neither.
+    let mut far = session(
+        &group,
+        1,
+        "SET deadlock_timeout = 1; BEGIN; SELECT pg_advisory_xact_lock(1)",
+    );
+    let near = session(&group, 2, "BEGIN; UPDATE t SET v = v WHERE id = 2");
+    let near = Waiting::begin(&group, near, "SELECT pg_advisory_xact_lock(1); COMMIT");
     run(&mut writer, "COMMIT");
+    for _ in 0..200 {
+        run(
+            &mut far,
+            "SAVEPOINT s; LOCK t IN ROW EXCLUSIVE MODE; ROLLBACK TO s",
+        );
+    }
+    run(&mut far, "COMMIT");
+    near.ends_with("00000");
     build.ends_with("00000");
 
     let (mut writer, build) = behind_writer("CREATE UNIQUE INDEX CONCURRENTLY two ON t (v, id)");
@@ -317,7 +383,10 @@ fn a_unique_index_is_built_concurrently_while_a_member_is_away() {
     assert_eq!(codes, ["00000", "40P01"]);
     drop(writer);
 
-    let (mut reader, build) = held_up("CREATE UNIQUE INDEX CONCURRENTLY three ON t (abs(v))");
+    let (mut reader, build) = held_up(
+        &group,
+        "CREATE UNIQUE INDEX CONCURRENTLY three ON t (abs(v))",
+    );
     group.start(3);
     let mut third = group.client(3);
     fails(&mut third, "INSERT INTO t VALUES (12, 11)", "23505");
