@@ -114,6 +114,15 @@ pub fn is_owned(relation: u32) -> Result<bool> {
     })
 }
 
+/// Whether the current user has the rights of the owner of a relation, or of its schema.
+pub fn may_drop(relation: u32) -> Result<bool> {
+    // SAFETY: a plain integer.
+    let owns_schema = guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_owns_schema_of(relation, out, e)
+    })?;
+    Ok(owns_schema || is_owned(relation)?)
+}
+
 /// Whether the current user has any of these `sys::ACL_*` on a relation.
 pub fn has_privilege(relation: u32, any: u32) -> Result<bool> {
     // SAFETY: plain integers.

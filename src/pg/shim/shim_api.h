@@ -473,6 +473,7 @@ extern int	pgr_shim_creation_schema(const List *names, Oid *out, ErrorData **eda
 extern int	pgr_shim_relation_creation_schema(const RangeVar *relation, Oid *out,
 											  ErrorData **edata);
 extern int	pgr_shim_index_table(Oid index, Oid *out, ErrorData **edata);
+extern int	pgr_shim_owns_schema_of(Oid relation, bool *out, ErrorData **edata);
 extern int	pgr_shim_owns_relation(Oid relation, bool *out, ErrorData **edata);
 extern int	pgr_shim_server_object_name(PgrObject object, char **out, ErrorData **edata);
 extern int	pgr_shim_alter_table_lock(List *commands, LOCKMODE *out, ErrorData **edata);

@@ -214,6 +214,12 @@ pgr_shim_owns_relation(Oid relation, bool *out, ErrorData **edata)
 	GUARD(*out = object_ownercheck(RelationRelationId, relation, GetUserId()));
 }
 
+int
+pgr_shim_owns_schema_of(Oid relation, bool *out, ErrorData **edata)
+{
+	GUARD(*out = object_ownercheck(NamespaceRelationId, get_rel_namespace(relation), GetUserId()));
+}
+
 /* Name of a role or tablespace; NULL if there is no such object. */
 int
 pgr_shim_server_object_name(PgrObject object, char **out, ErrorData **edata)

@@ -8,6 +8,7 @@ use crate::capture::maintenance::Message;
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, names, query, rebuild, relation, shmem, sys, transaction};
+use crate::process::view::others;
 use crate::worker::inquiry::{self, Silence};
 use crate::worker::locks::maintenance_workers;
 use pgr_core::ids::MemberId;
@@ -97,11 +98,18 @@ fn find(list: &sys::List, name: &CStr) -> Result<Vec<Leftover>> {
             return Ok(found);
         }
     }
+    for member in others().iter().filter(|member| !member.answers()) {
+        let message = format!(
+            "member {} is away, and can't say whether {whether}",
+            member.id
+        );
+        elog::log(sys::WARNING, &message);
+    }
     Ok(Vec::new())
 }
 
 fn discard(&Leftover { member, table, oid }: &Leftover, name: &str) -> Result<()> {
-    if !names::is_owned(table)? {
+    if !names::may_drop(table)? {
         return Err(PgError::new(
             "42501",
             format!("must be owner of index {name}"),

@@ -98,7 +98,13 @@ fn another_member_names_and_drops_a_leftover() {
         ("DROP INDEX t_v_ccnew, t_f", Some("0A000"), "4"),
         ("DROP INDEX t_v_ccnew; SELECT 1 / 0", Some("0A000"), "4"),
         ("DROP INDEX pg_catalog.t_v_ccnew", Some("42704"), "4"),
+        (
+            "ALTER SCHEMA public OWNER TO pg_monitor; SET ROLE pg_monitor",
+            None,
+            "4",
+        ),
         ("DROP INDEX t_v_ccnew", None, "3"),
+        ("RESET ROLE", None, "3"),
         ("DROP INDEX t_v_ccnew", Some("42704"), "3"),
         (
             "DROP INDEX CONCURRENTLY IF EXISTS public.t_f_ccnew",
