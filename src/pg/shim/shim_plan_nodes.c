@@ -13,6 +13,7 @@
 #include "replication/postgres_r_ahead.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
@@ -220,6 +221,23 @@ scans_unique_index(PlanState *state)
 	return IsA(state, IndexScanState) && ((IndexScanState *) state)->iss_RelationDesc->rd_index->indisunique;
 }
 
+/* Is that order the same on all members?  Equal keys with nulls come in the order of the heap. */
+static bool
+has_common_order(PlanState *state)
+{
+	IndexScanState *scan = (IndexScanState *) state;
+	Form_pg_index index;
+
+	if (!scans_unique_index(state))
+		return false;
+	index = scan->iss_RelationDesc->rd_index;
+	for (int i = 0; i < index->indnkeyatts && !index->indnullsnotdistinct; i++)
+		if (index->indkey.values[i] <= 0 ||
+			!TupleDescAttr(RelationGetDescr(scan->ss.ss_currentRelation), index->indkey.values[i] - 1)->attnotnull)
+			return false;
+	return true;
+}
+
 /* Can a node return more than one row? */
 static bool
 has_many_rows(PlanState *state)
@@ -291,6 +309,7 @@ may_vary(PlanState *state, void *unused)
 		case T_MergeAppendState:
 		case T_MergeJoinState:
 		case T_NestLoopState:
+		case T_ProjectSetState:
 		case T_ResultState:
 		case T_SeqScanState:
 		case T_SortState:
@@ -306,7 +325,8 @@ may_vary(PlanState *state, void *unused)
 static bool
 is_of_user(Oid function, void *unused)
 {
-	return function >= FirstNormalObjectId;
+	return function >= FirstNormalObjectId &&
+		!(pgr_is_in_c(function) && func_volatile(function) == PROVOLATILE_IMMUTABLE);
 }
 
 static bool
@@ -380,7 +400,7 @@ describe_modify_table(ModifyTableState *state, PgrNode *node)
 	}
 	node->deletes = state->operation == CMD_DELETE;
 	node->takes_all = (node->deletes || state->operation == CMD_UPDATE) &&
-		state->ps.plan == state->ps.state->es_plannedstmt->planTree && !scans_unique_index(child) &&
+		state->ps.plan == state->ps.state->es_plannedstmt->planTree && !has_common_order(child) &&
 		!planstate_tree_walker(&state->ps, may_vary, NULL);
 	if (state->operation == CMD_INSERT)
 		foreach_node(TargetEntry, entry, child->plan->targetlist)

@@ -468,7 +468,7 @@ fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
 
 #[test]
 fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
-    let init = "CREATE TABLE note (id int4 PRIMARY KEY, seen int4);
+    let init = "CREATE TABLE note (id int4 PRIMARY KEY, seen int4, code int4 UNIQUE);
         CREATE FUNCTION one() RETURNS int4 LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'";
     let group = with_home("equal-statements", init);
     let mut home = group.client(1);
@@ -491,6 +491,14 @@ fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
     for (statement, sum) in [
         ("UPDATE note SET seen = seen + 1", 6),
         ("DELETE FROM note WHERE seen = 0", 0),
+        (
+            "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; DELETE FROM note WHERE code IS NULL",
+            0,
+        ),
+        (
+            "DELETE FROM note WHERE id + 0 IN (SELECT unnest('{1,2,3}'::int4[]))",
+            0,
+        ),
     ] {
         let errors = race(statement);
         assert!(errors.iter().all(Option::is_none), "{errors:?}");
