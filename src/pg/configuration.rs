@@ -141,3 +141,39 @@ pub fn reload_session() {
     // SAFETY: sets a variable of this process.
     unsafe { sys::pgr_shim_reload_session() };
 }
+
+/// The parameters of this server's next start, given this content of the group's file.
+pub struct NextStart<'a>(pub &'a [u8]);
+
+impl NextStart<'_> {
+    fn value(&self, name: &CStr) -> Result<sys::PgrNextValue> {
+        let empty = sys::PgrNextValue {
+            text: ptr::null(),
+            number: 0,
+        };
+        // SAFETY: texts that outlive the call, and a live local.
+        guard::call(empty, |out, e| unsafe {
+            sys::pgr_shim_next_setting(name.as_ptr(), self.0.as_ptr().cast(), self.0.len(), out, e)
+        })
+    }
+
+    /// An integer in its unit, a Boolean, or the number of a choice.
+    pub fn number(&self, name: &CStr) -> Result<i64> {
+        Ok(self.value(name)?.number.into())
+    }
+
+    /// A string.
+    pub fn text(&self, name: &CStr) -> Result<CString> {
+        // SAFETY: null, or a C string in the current memory context.
+        Ok(unsafe { optional(self.value(name)?.text) }
+            .unwrap_or_default()
+            .to_owned())
+    }
+
+    /// Whether OpenSSL takes this list of ciphers or groups.
+    pub fn suits_tls(&self, name: &CStr) -> Result<bool> {
+        let value = self.text(name)?;
+        // SAFETY: C strings that outlive the call, which raises nothing.
+        Ok(unsafe { sys::pgr_shim_tls_accepts(name.as_ptr(), value.as_ptr()) })
+    }
+}

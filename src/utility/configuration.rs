@@ -2,12 +2,11 @@
 //! member makes it at its turn (`process/configuration.rs`).
 
 use super::databases::send_and_await;
-use super::libraries;
+use super::{libraries, start_checks};
 use crate::capture::message::CONFIGURATION;
 use crate::capture::role_names::named_key;
 use crate::capture::transaction as captured;
 use crate::commands::start_stop;
-use crate::commands::start_stop::NEEDS_WAL;
 use crate::pg::configuration as pg;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
@@ -45,7 +44,11 @@ pub fn alter(name: Option<&CStr>, value: Option<&CStr>) -> Result<()> {
             content: Vec::new(),
         },
     };
-    check_validators(&change)?;
+    let (file, new) = (change.clone().result(Path::new(shmem::DATA_DIR))).map_err(unreadable)?;
+    check_validators(file, &new)?;
+    if let Change::Set { name, .. } = &change {
+        start_checks::check(&c_string(name)?, &pg::NextStart(&new))?;
+    }
     captured::announce()?;
     let (flags, keys) = (FLAG_SCHEMA | FLAG_AWAITED, [key()?]);
     send_and_await("pg_replication_settings", || {
@@ -106,9 +109,6 @@ fn parameter(written: &CStr, value: Option<&CStr>) -> Result<Change> {
             check_libraries(value, "")?;
         }
         ("local_preload_libraries", Some(value)) => check_libraries(value, "$libdir/plugins/")?,
-        ("wal_level", Some(value)) if value.to_bytes().eq_ignore_ascii_case(b"minimal") => {
-            return Err(PgError::new("22023", NEEDS_WAL));
-        }
         _ => {}
     }
     let value = value.map(|value| value.to_bytes().to_vec());
@@ -117,18 +117,12 @@ fn parameter(written: &CStr, value: Option<&CStr>) -> Result<Change> {
 
 /// A server can't load a rule for OAuth without a fitting validator, and then does not start. So
 /// such rules are checked against the group's value, which must then stay as it is.
-fn check_validators(change: &Change) -> Result<()> {
-    let data_dir = Path::new(shmem::DATA_DIR);
-    let unreadable = |error| {
-        let message = format!("could not read the configuration of the replication group: {error}");
-        PgError::new("58030", message)
-    };
-    let (file, new) = change.clone().result(data_dir).map_err(unreadable)?;
-    let old = |file: File| file.read(data_dir).map_err(unreadable);
+fn check_validators(file: File, new: &[u8]) -> Result<()> {
+    let old = |file: File| file.read(Path::new(shmem::DATA_DIR)).map_err(unreadable);
     let is_unfit = match file {
-        File::Hba => uses_oauth(&new) && validators(&old(File::Settings)?).is_none(),
+        File::Hba => uses_oauth(new) && validators(&old(File::Settings)?).is_none(),
         File::Settings => {
-            uses_oauth(&old(File::Hba)?) && validators(&new) != validators(&old(file)?)
+            uses_oauth(&old(File::Hba)?) && validators(new) != validators(&old(file)?)
         }
         File::Ident => false,
     };
@@ -139,6 +133,11 @@ fn check_validators(change: &Change) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+fn unreadable(error: std::io::Error) -> PgError {
+    let message = format!("could not read the configuration of the replication group: {error}");
+    PgError::new("58030", message)
 }
 
 fn uses_oauth(rules: &[u8]) -> bool {

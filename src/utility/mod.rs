@@ -11,6 +11,7 @@ pub mod index_builds;
 mod libraries;
 pub mod maintenance;
 pub mod reindex;
+mod start_checks;
 mod template_copy;
 pub mod unlogged;
 

@@ -68,9 +68,39 @@ fn await_answer(server: &Server, sql: &str, wanted: &str) {
 
 fn wrong_changes_reach_nobody(group: &TestGroup) {
     let mut admin = group.client(2);
+    // Values are judged together with those that wait for a restart.
+    for (change, error) in [
+        ("SET ssl_ciphers = 'HIGH'", ""),
+        ("SET ssl_groups = 'X25519'", ""),
+        ("SET ssl_max_protocol_version = 'TLSv1.2'", ""),
+        ("SET max_connections = 900", ""),
+        ("SET reserved_connections = 800", ""),
+        ("RESET max_connections", "22023"),
+        ("RESET ALL", ""),
+    ] {
+        let said = outcome(admin.batch_execute(&format!("ALTER SYSTEM {change} FOR GROUP")));
+        assert_eq!(said.split(' ').next(), Some(error), "{change}: {said}");
+    }
     for (change, error) in [
         ("SET work_mem = 'much'", "22023 invalid value"),
         ("SET wal_level = 'Minimal'", "22023 replication needs"),
+        ("SET max_connections = 3", "22023 \"superuser_reserved"),
+        (
+            "SET reserved_connections = 5000",
+            "22023 \"superuser_reserved",
+        ),
+        (
+            "SET shared_buffers = '7TB'",
+            "22023 \"shared_buffers\" is larger",
+        ),
+        ("SET ssl_ciphers = 'HIHG'", "22023 OpenSSL"),
+        ("SET ssl_tls13_ciphers = 'none'", "22023 OpenSSL"),
+        ("SET ssl_groups = 'X2551'", "22023 OpenSSL"),
+        (
+            "SET ssl_max_protocol_version = 'TLSv1.1'",
+            "22023 \"ssl_min",
+        ),
+        ("SET ssl = on", "22023 \"ssl\" needs"),
         ("SET no_such = 1", "42704 "),
         ("SET a.b.c = 1", "42602 "),
         ("SET a.b = E'x\\ny'", "22023 "),

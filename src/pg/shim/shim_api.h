@@ -1044,6 +1044,17 @@ extern int	pgr_shim_did_commit(TransactionId xid, bool *out, ErrorData **edata);
 /* shim_configuration.c */
 extern bool pgr_shim_describe_setting(const char *name, const char **present,
 									  const char **category);
+
+/* A parameter as a text, or as a number in its unit. */
+typedef struct PgrNextValue
+{
+	const char *text;
+	int			number;
+} PgrNextValue;
+
+extern int	pgr_shim_next_setting(const char *name, const char *of_group, size_t length,
+								  PgrNextValue *out, ErrorData **edata);
+extern bool pgr_shim_tls_accepts(const char *name, const char *value);
 extern int	pgr_shim_nth_library(const char *value, int nth, const char **out, ErrorData **edata);
 extern bool pgr_shim_is_rules_file(const char *filename, bool is_hba);
 extern void pgr_shim_drop_host_rules(List **lines);

@@ -363,7 +363,7 @@ pgr_shim_rebuild(Oid indexid, ErrorData **edata)
 	GUARD(rebuild(indexid));
 }
 
-/* The defaults of the database hold for the process, but not a role among them. */
+/* The defaults of the database hold for the process, but neither a role nor read-only mode. */
 static void
 connect_as_superuser(Oid database)
 {
@@ -373,6 +373,7 @@ connect_as_superuser(Oid database)
 	SetConfigOption("session_authorization", GetUserNameFromId(BOOTSTRAP_SUPERUSERID, false),
 					PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("role", "none", PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption("default_transaction_read_only", "off", PGC_SUSET, PGC_S_OVERRIDE);
 	CommitTransactionCommand();
 }
 
