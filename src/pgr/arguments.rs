@@ -23,7 +23,7 @@ pub enum Command {
     /// PostgreSQL's official image.
     Run(Box<Run>),
     /// The archive_command of a server that `pgr run` backs up
-    #[command(hide = true)]
+    #[command(hide = true, name = "archive-to-pgbackrest")]
     ArchiveWal {
         #[command(flatten)]
         place: BackupPlace,

@@ -12,8 +12,7 @@ echo 'mount --bind "$HOME/../mnt" /mnt' >>"$homes/boot"
 at_exit=('crash d' "${at_exit[@]}")
 
 # A day of this month has 20 seconds.
-export PGPASSWORD=x PGR_BACKUP_INTERVAL=20s PGR_BACKUP_CONFIG=../pgbackrest.conf
-printf '%s\n' '[global]' compress-level=1 >"$homes/pgbackrest.conf"
+export PGPASSWORD=x PGR_BACKUP_INTERVAL=20s PGBACKREST_COMPRESS_LEVEL=1
 old=$(openssl rand -hex 32) new=$(openssl rand -hex 32)
 save() { echo "$3" | install -m 600 -o "$(account)" /dev/stdin "$homes/$1/$2"; } # machine, file, text
 for name in a b c; do
@@ -213,8 +212,8 @@ step "when all are lost again, neither the old target nor an empty group comes b
 
 # A group of one, with an encrypted repository of its own, and only one backup.
 unset PGR_BACKUP_RETENTION
-export PGR_BACKUP_INTERVAL=10000d
-printf '%s\n' repo1-path=/mnt/backups/other repo1-cipher-{type=aes-256-cbc,pass=x} >>"$homes/pgbackrest.conf"
+export PGR_BACKUP_INTERVAL=10000d PGR_BACKUP_CONFIG=../backups.conf
+printf '%s\n' '[global]' repo1-path=/mnt/backups/other repo1-cipher-{type=aes-256-cbc,pass=x} >"$homes/backups.conf"
 copy=${copy/ --backup-dir \/mnt\/backups/} copy=${copy/ --restore-to*/}
 has_row() { logged ask a "INSERT INTO orders VALUES ($1)" && has_archived a; }
 # As on a member that is behind, and builds an index after later commits. No group begins with that.

@@ -1,5 +1,5 @@
 //! The server's `archive_command`. The stanza changes while the server runs, so the command is
-//! `pgr archive-wal`, which looks it up for each file.
+//! `pgr archive-to-pgbackrest`, which looks it up for each file.
 
 use super::repository::{PROGRAM, Repository};
 use super::stanza::Current;
@@ -12,7 +12,8 @@ use pgr_core::datadir::group_file::{self, State};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
-const COMMAND: &str = "archive-wal";
+/// pgBackRest takes no backup unless it finds its own name in `archive_command`.
+const COMMAND: &str = "archive-to-pgbackrest";
 /// A setting that tells clients that this member is to take backups.
 const IS_ON: &str = "--pgr.backups=on";
 
