@@ -151,6 +151,9 @@ out_of_reach() {
 		no_copy 'with its zone' "s/+01'/'/" && no_copy 'only backups of main' 's/restore main/restore mian/'
 }
 step "a target that can't be reached is refused" out_of_reach
+save d secret "$new"
+step "a copy with the variables of a member does not join the live group" no_copy 'member of the live group main' \
+	's/^env .* pgr run/PGR_PEERS=b,c PGR_ADVERTISE=10.0.0.4 PGR_SECRET_FILE=secret pgr run/; s/--listen [^ ]*//'
 
 # The client goes on until its table is gone.
 mistake() {
@@ -220,17 +223,21 @@ has_row() { logged ask a "INSERT INTO orders VALUES ($1)" && has_archived a; }
 unbuilt="UPDATE pg_index SET indisvalid = false, indisready = false WHERE indrelid = 'orders'::regclass"
 latest() {
 	local segment
-	command='POSTGRES_DB=app POSTGRES_PASSWORD=x pgr run -D data --form' boot a && gets_ready a &&
+	local command='POSTGRES_DB=app POSTGRES_PASSWORD=x pgr run -D data --form'
+	PGR_BACKUP_INTERVAL=off boot a && gets_ready a && logged ask a 'ALTER SYSTEM SET cluster_name = a' &&
+		halt a && boot a && gets_ready a &&
 		are_backed_up a && logged ask a 'CREATE TABLE orders (id int4); CREATE INDEX ON orders (id)' &&
 		has_row 1 &&
 		segment=$(ask a 'SELECT pg_walfile_name(pg_current_wal_insert_lsn())') && has_row 2 &&
-		logged ask a "INSERT INTO orders VALUES (3); $unbuilt" && halt a &&
+		logged ask a "INSERT INTO orders VALUES (3); $unbuilt" &&
+		attempt a pgr config set default_transaction_read_only on -D data && halt a &&
 		segment=$(find "$repository/other" -name "$segment-*") && mv "$segment" "$work/segment" &&
 		no_copy 'the archive has a gap' '' && mv "$work/segment" "$segment" &&
 		command=$copy boot d && attempt d pgr wait -D copy && gives 3 orders d 5440 &&
-		says d 'building index public.orders_id_idx' && end_copy
+		says d 'building index public.orders_id_idx' && ! grep cluster_name "$homes/d/copy/postgresql.auto.conf" &&
+		end_copy
 }
-step "the latest state has the last commit and all indexes, and a gap in the archive is an error" latest
+step "the latest state of a read-only group has the last commit, all indexes and no machine's name, and a gap in the archive is an error" latest
 
 echo '# commands of the operator, on all machines together:'
 sed 's/^/# /' "$work/counts"

@@ -1,5 +1,6 @@
 //! `replication_gcs` in `postgresql.auto.conf`, which PostgreSQL lets other programs change.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -9,20 +10,14 @@ const SETTING: &str = "replication_gcs";
 
 /// Sets the value durably, as ALTER SYSTEM does. The caller keeps that statement out meanwhile.
 pub fn set_gcs(data_dir: &Path, value: &str) -> io::Result<()> {
-    let content = match fs::read(data_dir.join(NAME)) {
-        Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
-        read => read?,
-    };
+    let content = read(data_dir)?;
     let content = [without(SETTING, &content), gcs_line(value).into()].concat();
     super::group_file::replace(data_dir, NAME, &content)
 }
 
 /// Removes a setting durably, as ALTER SYSTEM RESET does, while no server runs.
 pub fn reset(data_dir: &Path, setting: &str) -> io::Result<()> {
-    let content = match fs::read(data_dir.join(NAME)) {
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
-        read => read?,
-    };
+    let content = read(data_dir)?;
     match without(setting, &content) {
         rest if rest == content => Ok(()),
         rest => super::group_file::replace(data_dir, NAME, &rest),
@@ -58,14 +53,30 @@ pub(super) fn line(name: &[u8], value: &[u8]) -> Vec<u8> {
     line
 }
 
+/// The settings that the file has, in lower case.
+pub fn names(data_dir: &Path) -> io::Result<BTreeSet<String>> {
+    let content = read(data_dir)?;
+    let words = content.split(|b| *b == b'\n').map(first_word);
+    let names = words.filter(|word| word.first().is_some_and(|b| *b != b'#'));
+    Ok(names
+        .map(|name| String::from_utf8_lossy(name).to_ascii_lowercase())
+        .collect())
+}
+
+fn read(data_dir: &Path) -> io::Result<Vec<u8>> {
+    match fs::read(data_dir.join(NAME)) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        read => read,
+    }
+}
+
+fn first_word(line: &[u8]) -> &[u8] {
+    let mut words = line.trim_ascii_start().split(|b| b" \t='".contains(b));
+    words.next().unwrap_or_default()
+}
+
 pub(super) fn without(setting: impl AsRef<[u8]>, content: &[u8]) -> Vec<u8> {
-    let sets_it = |line: &[u8]| {
-        let name = line
-            .trim_ascii_start()
-            .split(|b| b" \t='".contains(b))
-            .next();
-        name.is_some_and(|name| name.eq_ignore_ascii_case(setting.as_ref()))
-    };
+    let sets_it = |line: &[u8]| first_word(line).eq_ignore_ascii_case(setting.as_ref());
     let lines = content.split_inclusive(|b| *b == b'\n');
     let mut rest: Vec<u8> = lines
         .filter(|line| !sets_it(line))

@@ -240,12 +240,12 @@ pub fn greet(site: &Site, address: SocketAddr, group: GroupId, member: MemberId)
     }
 }
 
-/// Completes a guest's handshake with a member of any group, and ends the connection. The caller
-/// needs no server.
-pub fn knock(trust: &Trust, address: &str) -> io::Result<()> {
+/// Completes a guest's handshake with a member of this group, which may be [`GroupId::ANY`], and
+/// ends the connection. The caller needs no server.
+pub fn knock(trust: &Trust, group: GroupId, address: &str) -> io::Result<()> {
     let mut asking = Asking {
         local: Local {
-            group: GroupId::ANY,
+            group,
             member: MemberId(0),
             incarnation: Incarnation(0),
             kind: 0,

@@ -4,6 +4,7 @@
 //! that it is empty. Silence proves nothing. So while any peer has the data of a group, running or
 //! not, no second group begins.
 
+use super::backup;
 use super::data::Content;
 use super::lobby::{self, Lobby, OTHER_SECRET};
 use super::log::say;
@@ -17,6 +18,7 @@ use local_group::Result;
 use pgr_core::gcs::egcs::secret::AuthError;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::gcs::options::Address;
+use pgr_core::ids::GroupId;
 use pgr_core::runtime::join;
 use std::time::Instant;
 
@@ -72,7 +74,10 @@ fn decide_with_secret(
         let (mut news, mut are_empty) = (vec![aim.clone()], true);
         for peer in place.others() {
             match ask(peer, place, &trust, options) {
-                Ok(Peer::Member) => return Ok(Some(Way::Join(peer.clone()))),
+                Ok(Peer::Member) => {
+                    check_not_original(peer, &trust, options)?;
+                    return Ok(Some(Way::Join(peer.clone())));
+                }
                 Ok(Peer::Empty) => news.push(format!("{peer}: it is empty")),
                 Err(why) => {
                     are_empty = false;
@@ -90,8 +95,30 @@ fn decide_with_secret(
     Ok(None)
 }
 
+/// A machine that was told to restore may join the restored group, but never the original. It would
+/// get the present data, and could take the place of a member that is down.
+fn check_not_original(member: &Address, trust: &Trust, options: &Options) -> Result<()> {
+    let Some((plan, source)) = options.restore() else {
+        return Ok(());
+    };
+    let originals = match backup::originals(plan, source, &options.group) {
+        // A wiped member must be able to return while the repository is out of reach.
+        Err(_) if options.scheduled().is_some() => return Ok(()),
+        originals => originals?,
+    };
+    let mut originals = originals.into_iter();
+    match originals.find(|(id, _)| join::knock(trust, GroupId(*id), &member.to_string()).is_ok()) {
+        Some((_, name)) => Err(during("restoring")(format!(
+            "{member} is a member of the live group {name}. To restore the group, stop and empty all \
+             machines; for a copy beside it, give neither --peers nor PGR_PEERS; to join it, leave \
+             out --restore"
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn ask(peer: &Address, place: &Place, trust: &Trust, options: &Options) -> Answer<Peer> {
-    let Err(error) = join::knock(trust, &peer.to_string()) else {
+    let Err(error) = join::knock(trust, GroupId::ANY, &peer.to_string()) else {
         return Ok(Peer::Member);
     };
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {

@@ -10,15 +10,14 @@ use super::data::{Data, FORMING, STAGE};
 use super::initialize::{admit_account, finish};
 use super::log::say;
 use super::options::Options;
-use super::server::{Purpose, Server, with_room_for_prepared};
+use super::server::{Purpose, Server, UNRESTRAINED, with_room_for_prepared};
 use super::tls;
 use super::watch::Watch;
-use crate::drain;
 use crate::new_member::during;
 use crate::target::Target;
 use local_group::libpq::{self, Connection};
 use local_group::{Result, indexes};
-use pgr_core::datadir::auto_conf;
+use pgr_core::datadir::{auto_conf, configuration};
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -46,10 +45,7 @@ impl Recovery<'_> {
             }
         }
         self.data.unstage()?;
-        // These were the other machine's.
-        for setting in ["replication_gcs", drain::SETTING] {
-            auto_conf::reset(&self.data.path, setting).map_err(during("resetting settings"))?;
-        }
+        forget_other_machine(&self.data.path).map_err(during("resetting settings"))?;
         tls::make_own(&self.data.path, host)?;
         self.data.mark(FORMING)?;
         finish(self.data)
@@ -82,6 +78,23 @@ impl Recovery<'_> {
     }
 }
 
+/// The backup may be that of any member. The rules of access may need its files for TLS.
+fn forget_other_machine(data: &Path) -> std::io::Result<()> {
+    for name in auto_conf::names(data)? {
+        if configuration::is_own(&name, "") && !name.contains("ssl_") {
+            auto_conf::reset(data, &name)?;
+            say(&format!(
+                "{name} described the machine of the backup, and is reset"
+            ));
+        } else if !name.starts_with("recovery_") && name != "restore_command" {
+            say(&format!(
+                "this member alone keeps {name} from the backup's postgresql.auto.conf"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// A member that is behind builds large indexes after later commits. So its backup can lack an
 /// index that the group had at the target.
 fn build_indexes(session: &mut Connection) -> libpq::Result<()> {
@@ -97,7 +110,7 @@ fn build_indexes(session: &mut Connection) -> libpq::Result<()> {
                 continue;
             }
         };
-        database.execute("SET statement_timeout = 0")?;
+        database.execute(UNRESTRAINED)?;
         for index in indexes::set_aside(&mut database)? {
             say(&format!("building index {index} of database {name}"));
             if let Err(error) = database.execute(&format!("REINDEX INDEX {index}")) {

@@ -34,6 +34,10 @@ const REFUSALS: [&str; 5] = [
     "pg_hba.conf",
 ];
 
+/// Lifts the limits that the configuration of restored data sets for clients.
+pub const UNRESTRAINED: &str = "SET statement_timeout = 0; SET transaction_timeout = 0;
+    SET default_transaction_read_only = off";
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Clients,

@@ -9,7 +9,7 @@ use super::log::{notify, say};
 use super::options::Options;
 use super::place::Place;
 use super::recover::Recovery;
-use super::server::{self, Purpose, Server};
+use super::server::{self, Purpose, Server, UNRESTRAINED};
 use super::watch::Watch;
 use crate::arguments::Run;
 use crate::connect::identifier;
@@ -123,12 +123,16 @@ impl Machine {
         let statement = format!("ALTER SYSTEM START REPLICATION IN GROUP {group}");
         let mut session = server.session()?;
         self.data.mark(FORMING)?;
-        match session.execute(&statement) {
+        let start = |session: &mut Connection| {
+            session.execute(UNRESTRAINED)?;
+            session.execute(&statement)
+        };
+        match start(&mut session) {
             // Restored data may have a prepared transaction, or half of a concurrent build. Only
             // the user can decide on these, and needs a server for it.
-            Err(_) if self.options.restore().is_some() => server.until(|session| {
-                (session.execute(&statement)).map_err(|why| format!("{step}: {why}"))
-            })?,
+            Err(_) if self.options.restore().is_some() => {
+                server.until(|session| start(session).map_err(|why| format!("{step}: {why}")))?
+            }
             outcome => outcome.map_err(during(step))?,
         }
         say(&format!("formed the group {group}"));
@@ -258,7 +262,11 @@ impl Machine {
             return Ok("the server is ready; it is no member of a group".into());
         }
         let report = wait::online(session)?;
-        if self.options.restore().is_some() && report.group != self.options.group {
+        if self
+            .options
+            .restore()
+            .is_some_and(|(_, source)| source.name == report.group)
+        {
             say(&format!(
                 "warning: group {} is still there, and a restore needs all machines empty",
                 report.group

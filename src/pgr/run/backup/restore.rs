@@ -2,7 +2,7 @@
 
 use super::archive::shell_command;
 use super::moment::Moment;
-use super::plan::Goal;
+use super::plan::{Goal, Plan, Source};
 use super::reach::{Commit, last_commit};
 use super::repository::{PROGRAM, Repository};
 use super::stanza::{Backup, Name, Stanza, groups_since, spelled};
@@ -152,15 +152,34 @@ fn newer_groups(all: &[Stanza], group: &str) -> Option<String> {
     groups_since(all, backups.map(|backup| backup.stop).max()?)
 }
 
+fn is_meant(name: &Name, source: &str) -> bool {
+    name.group == spelled(source) || name.to_string() == source
+}
+
+/// The ids and names of the groups that a restore as `group` must not join. A restored group that
+/// takes backups may have got another name since, after a lost majority.
+pub fn originals(plan: &Plan, source: &Source, group: &str) -> Result<BTreeSet<(u64, String)>> {
+    let is_original = |name: &Name| {
+        is_meant(name, &source.name) || plan.schedule.is_none() && name.group != spelled(group)
+    };
+    let names = plan
+        .repository
+        .stanzas()?
+        .into_iter()
+        .map(|stanza| stanza.name);
+    Ok(names
+        .filter(is_original)
+        .map(|name| (name.group_id, name.group))
+        .collect())
+}
+
 /// Each stanza's last backup before the goal, from the newest.
 fn starts<'a>(
     all: &'a [Stanza],
     source: &str,
     goal: Goal,
 ) -> Answer<Vec<(&'a Stanza, &'a Backup)>> {
-    let group = spelled(source);
-    let is_meant = |name: &Name| name.group == group || name.to_string() == source;
-    let meant = Vec::from_iter(all.iter().filter(|stanza| is_meant(&stanza.name)));
+    let meant = Vec::from_iter(all.iter().filter(|stanza| is_meant(&stanza.name, source)));
     for stanza in &meant {
         if let Some(why) = &stanza.trouble {
             return Err(unreadable(&stanza.name, why));
@@ -211,8 +230,9 @@ fn arriving(mut ways: Vec<Restore>) -> Answer<Vec<Restore>> {
     if ways.is_empty() {
         let time = time.map(|time| format!(" of {time}")).unwrap_or_default();
         return Err(format!(
-            "the archives have no later commit than GID {end}{time}; without --restore-to, you \
-             get all that they have"
+            "the archives have no later commit than GID {end}{time}. If the group still runs, \
+             try again in a minute, or after SELECT pg_switch_wal(). Otherwise leave out \
+             --restore-to, and you get all that they have"
         ));
     }
     Ok(ways)
