@@ -76,8 +76,10 @@ pub fn drain(target: &Target, grace: Duration, timeout: Duration, force: bool) -
         if outcome == Ok(Handover::Done) {
             break;
         }
-        interrupt::undo()?;
-        outcome.map_err(during("draining"))?;
+        match (outcome, interrupt::undo()) {
+            (Err(why), Err(also)) => return Err(during("draining")(format!("{why}; {also}"))),
+            (outcome, undone) => undone.and(outcome.map_err(during("draining")))?,
+        };
         println!("member {id} stays in service until another drain has ended");
         await_turn(&target)?;
     }

@@ -59,8 +59,7 @@ impl Ways {
         if target.is_local() {
             let [port, password] =
                 ["port", "password"].map(|key| ways.like.get(key).unwrap_or_default());
-            ways.like =
-                (target.conninfo.clone().with("port", port)).with_default("password", password);
+            ways.like = (target.login().with("port", port)).with_default("password", password);
         }
         ways
     }
@@ -82,8 +81,7 @@ impl Ways {
             .named
             .iter()
             .filter(|_| self.named.len() > 1 && !others.is_empty());
-        // Whatever listens there could ask for the password in clear text.
-        let careful = self.like.clone().with_default("require_auth", "!password");
+        let careful = self.careful();
         let guessed = others.iter().map(|m| (on_host_of(&careful, m), Some(m.id)));
         let (begun, (sender, answers)) = (Instant::now(), mpsc::channel());
         for (server, expected) in named.map(|server| (server.clone(), None)).chain(guessed) {
@@ -119,6 +117,19 @@ impl Ways {
             }
         }
         all
+    }
+
+    /// For a server that the user has not named. It could ask for the password in clear text.
+    fn careful(&self) -> Conninfo {
+        self.like.clone().with_default("require_auth", "!password")
+    }
+
+    /// Logs in at a member in the way in which [`Ways::ask_others`] looks for one.
+    pub fn try_login(&self, member: &Member) -> Answer<()> {
+        let server = on_host_of(&self.careful(), member).with("connect_timeout", 2);
+        Connection::open_at_once(&server)
+            .map(drop)
+            .map_err(|e| e.message)
     }
 
     /// Connects to a database, by default the group's first, on every member that has data.

@@ -24,6 +24,8 @@ pub type Answer<T> = std::result::Result<T, String>;
 #[derive(Clone)]
 pub struct Target {
     pub conninfo: Conninfo,
+    /// Its password is that of `POSTGRES_PASSWORD`, whose file may change.
+    follows_password: bool,
     data: Option<PathBuf>,
     /// The member that must answer. A balancer may lead to another one each time.
     member: Option<u16>,
@@ -52,6 +54,7 @@ impl Target {
         }
         Ok(Target {
             data,
+            follows_password: connection.is_none(),
             ..Target::at(conninfo)
         })
     }
@@ -78,6 +81,7 @@ impl Target {
     pub fn at(conninfo: Conninfo) -> Target {
         Target {
             conninfo,
+            follows_password: false,
             data: None,
             member: None,
             session: None,
@@ -116,13 +120,25 @@ impl Target {
         Ok(Target::at(conninfo))
     }
 
+    /// Who connects, with the password as it is now. A file that only root reads keeps its first
+    /// content.
+    pub fn login(&self) -> Conninfo {
+        match self
+            .follows_password
+            .then(|| environment::value("POSTGRES_PASSWORD"))
+        {
+            Some(Ok(Some(password))) => self.conninfo.clone().with("password", password),
+            _ => self.conninfo.clone(),
+        }
+    }
+
     /// The way to the server as it runs now.
     pub fn entrance(&self) -> Answer<Conninfo> {
         let Some(data) = &self.data else {
-            return Ok(self.conninfo.clone());
+            return Ok(self.login());
         };
         let (host, port) = listens_at(data)?;
-        Ok(self.conninfo.at_own(&host, port))
+        Ok(self.login().at_own(&host, port))
     }
 
     /// Whether `pgr run` is still filling the data directory.

@@ -4,7 +4,9 @@
 . "$(dirname "$0")/lib/fleet.sh"
 programs=$(unpack install | tail -n 1)
 export PGPASSWORD=x POSTGRES_PASSWORD=x POSTGRES_DB=app PGR_HEALTH=0.0.0.0:8008
-member() { on "$1" pgr run -D data --peers a,b,c --secret-file secret --form; }
+member() {
+	on "$1" env -u POSTGRES_PASSWORD POSTGRES_PASSWORD_FILE=password pgr run -D data --peers a,b,c --secret-file secret --form
+}
 is_ready() { on "$1" pgr wait -D data --timeout 2 2>>"$work/log"; }
 
 # Replaces a file in one step, as Kubernetes does.
@@ -17,6 +19,7 @@ for name in a b c; do
 	host_of[$name]=$name data_of[$name]=$homes/$name/data
 	publish "$name"
 	save "$name" secret "$old"
+	save "$name" password x
 done
 
 formed() {
@@ -102,7 +105,6 @@ restart() { # flags
 	on a env -u PGPASSWORD -u POSTGRES_PASSWORD bash -c \
 		"$(grep -m 1 'pgr restart -D' "$top/docs/one-command.md") --grace 0 $*"
 }
-save a password x
 started() { ask "$1" 'SELECT pg_postmaster_start_time()'; }
 set_on() { logged ask "$1" "ALTER SYSTEM SET $2"; }
 checked() {
@@ -208,3 +210,14 @@ page_says() { on d curl -s --noproxy '*' "http://$1:8008/status" | grep "$2" >/d
 step "pgr status tells that they lack a rule" refused 'differ in the rules of pg_hba.conf' \
 	on a pgr status -D data
 step "so does the page" at_last page_says b 'differ in the rules of pg_hba.conf'
+new_password() {
+	logged ask a "ALTER ROLE postgres PASSWORD 'y'" && at_last page_says b 'password authentication failed' &&
+		save b password y && at_last page_says b 'differ in the rules of pg_hba.conf'
+}
+step "the page takes a changed password from its file" new_password
+keep_out() {
+	sed -i '1i host all postgres all reject' "${data_of[$1]}/pg_hba.conf" && attempt "$1" pg_ctl -D data reload
+}
+notices() { refused 'pg_hba.conf for this login' on "$1" env -u PGPASSWORD -u POSTGRES_PASSWORD pgr status -D data; }
+rejected() { each keep_out a b && each 'at_last notices' a c && keep_out c && at_last is_sound c; }
+step "pgr status needs no password to tell that only some members reject the superuser" rejected

@@ -30,6 +30,8 @@ pub struct Facts {
     pub configuration: Configuration,
     /// A witness has no data, so its configuration may differ.
     pub is_witness: bool,
+    /// The result of a login over TCP, if the facts came another way and that was tried.
+    pub login: Option<Answer<()>>,
     pub archiving: Archiving,
     pub backups: Backups,
     pub disk: Option<Disk>,
@@ -103,6 +105,7 @@ impl Facts {
             system_id: row.text(1).into(),
             configuration: Configuration::ask(server)?,
             is_witness,
+            login: None,
             archiving: match (row.is_true(2), row.is_true(3)) {
                 (false, _) => Archiving::Off,
                 (true, false) => Archiving::On,

@@ -53,7 +53,39 @@ impl Survey {
                 "the rules of access are not compared, because that needs a superuser".into(),
             );
         }
+        found.problems.extend(self.difference_of_logins());
         found
+    }
+
+    /// The rules of a member that keeps `pgr` out can't be read, but its refusal tells of them.
+    fn difference_of_logins(&self) -> Option<String> {
+        let texts = ["rejected", "admitted"].map(String::from);
+        let verdicts = self.0.iter().filter_map(|(id, answer)| {
+            let is_admitted = match answer {
+                Ok(facts) if facts.is_witness => return None,
+                Err(why)
+                | Ok(Facts {
+                    login: Some(Err(why)),
+                    ..
+                }) => admits(why)?,
+                Ok(_) => true,
+            };
+            Some((*id, &texts[usize::from(is_admitted)]))
+        });
+        difference(
+            "the rules of pg_hba.conf for this login",
+            &camps(verdicts),
+            true,
+        )
+    }
+}
+
+/// Whether the rules of access have let a failed login come as far as its password. `None` if the
+/// message does not tell. libpq gives no SQLSTATE for a login.
+pub(super) fn admits(error: &str) -> Option<bool> {
+    match (error.contains("password"), error.contains("pg_hba.conf")) {
+        (false, false) => None,
+        (asks, _) => Some(asks),
     }
 }
 

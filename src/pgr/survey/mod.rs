@@ -28,7 +28,15 @@ impl Survey {
     /// Asks the member of this session, and all others that it reaches within the time.
     pub fn take(session: &mut Connection, report: &Report, ways: &Ways, time: Duration) -> Survey {
         let mut all = ways.ask_others(report, time, Facts::ask);
-        all.insert(report.member_id, Facts::ask(session, report));
+        let is_refused = |answer: &Answer<Facts>| {
+            answer
+                .as_ref()
+                .is_err_and(|why| findings::admits(why).is_some())
+        };
+        let own = report.own().filter(|_| all.values().any(is_refused));
+        let login = own.map(|member| ways.try_login(member));
+        let facts = Facts::ask(session, report).map(|facts| Facts { login, ..facts });
+        all.insert(report.member_id, facts);
         Survey(all)
     }
 
