@@ -54,7 +54,10 @@ impl Target {
         }
         Ok(Target {
             data,
-            follows_password: connection.is_none(),
+            // A pipe can be read only once.
+            follows_password: connection.is_none()
+                && environment::plain("POSTGRES_PASSWORD_FILE")?
+                    .is_some_and(|file| Path::new(&file).is_file()),
             ..Target::at(conninfo)
         })
     }

@@ -21,7 +21,7 @@ last_value(const ConfigVariable *item, const char *name)
 	const char *value = NULL;
 
 	for (; item != NULL; item = item->next)
-		if (item->name != NULL && guc_name_compare(item->name, name) == 0)
+		if (item->name != NULL && pg_strcasecmp(item->name, name) == 0)
 			value = item->value;
 	return value;
 }
