@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The commands of docs/backups.md for other tools, as they are written there; month.sh has those for
-# pgr run. Barman restores to times before and after a new copy.
+# --backup-dir. Barman restores to times before and after a new copy.
 # shellcheck disable=SC2016
 . "$(dirname "$0")/lib/page.sh"
 page=$top/docs/backups.md
@@ -28,14 +28,13 @@ barman_restores() { # file with a time, rows
 new_copy() {
 	run "psql -p 5603 -c 'CREATE EXTENSION injection_points' -c \"SELECT injection_points_attach('replication-apply', 'error')\"
 		psql -c \"INSERT INTO items VALUES ('copied')\"
-		until grep -q 'the data was replaced' group/m3.log && psql -p 5603 -c SELECT; do sleep 0.1; done"
+		until grep -q 'the data was replaced' m3.log && psql -p 5603 -c SELECT; do sleep 0.1; done"
 }
 
 check "a group archives its WAL" follow "Back up with other tools"
 [ "$failures" -eq 0 ] || exit
 check "it has three databases" run 'createdb shop; createdb crm'
-check "the member has settings in postgresql.auto.conf, as under pgr run" run "
-	psql -p 5602 -c 'ALTER SYSTEM SET archive_mode = on' -c 'ALTER SYSTEM SET port = 5602'"
+check "the member has a setting in postgresql.auto.conf" run "psql -p 5602 -c 'ALTER SYSTEM SET archive_mode = on'"
 check "a backup is restored to a point in time" follow "Restore to a point in time"
 check "its timeline is not in the archive" run \
 	'file=$(ls backup/pg_wal | grep "history$" | tail -n 1); [ ! -e "archive/$file" ]'
@@ -57,9 +56,9 @@ else
 fi
 
 check "a standby follows a member" follow Standbys
-check "a snapshot becomes a member" follow Snapshots
 check "an existing member takes a timeline" follow "A timeline for an existing member"
 check "it has left the first one" [ "$(timeline 5601)" -gt 1024 ]
+check "a snapshot becomes a member" follow Snapshots
 check "all members have different timelines" timelines_differ 5601 5602 5603 5604
 check "no archiver has failed" prints "0 0 0 0" \
 	"for p in 5601 5602 5603 5604; do psql -p \$p -d postgres -Atc 'SELECT failed_count FROM pg_stat_archiver'; done"

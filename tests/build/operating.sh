@@ -210,6 +210,14 @@ page_says() { on d curl -s --noproxy '*' "http://$1:8008/status" | grep "$2" >/d
 step "pgr status tells that they lack a rule" refused 'differ in the rules of pg_hba.conf' \
 	on a pgr status -D data
 step "so does the page" at_last page_says b 'differ in the rules of pg_hba.conf'
+returns_as() { # role
+	local command roles="SELECT string_agg(role, ' ') FROM pg_stat_replication_members WHERE role <> 'voter'"
+	command=$(grep -m 1 '^pgr run' "$top/docs/two-centres.md") && wipe c || return 1
+	on c bash -c "${command/witness/$1}" >"$homes/c/log" 2>&1 &
+	job_of[c]=$!
+	says c 'pgr: member .* is (online|witness)' && at_last answers a "$roles" "$1"
+}
+step "a wiped machine returns as a witness, or without a vote" each returns_as witness non_voter
 new_password() {
 	logged ask a "ALTER ROLE postgres PASSWORD 'y'" && at_last page_says b 'password authentication failed' &&
 		save b password y && at_last page_says b 'differ in the rules of pg_hba.conf'
