@@ -68,19 +68,6 @@ fn await_answer(server: &Server, sql: &str, wanted: &str) {
 
 fn wrong_changes_reach_nobody(group: &TestGroup) {
     let mut admin = group.client(2);
-    // Values are judged together with those that wait for a restart.
-    for (change, error) in [
-        ("SET ssl_ciphers = 'HIGH'", ""),
-        ("SET ssl_groups = 'X25519'", ""),
-        ("SET ssl_max_protocol_version = 'TLSv1.2'", ""),
-        ("SET max_connections = 900", ""),
-        ("SET reserved_connections = 800", ""),
-        ("RESET max_connections", "22023"),
-        ("RESET ALL", ""),
-    ] {
-        let said = outcome(admin.batch_execute(&format!("ALTER SYSTEM {change} FOR GROUP")));
-        assert_eq!(said.split(' ').next(), Some(error), "{change}: {said}");
-    }
     for (change, error) in [
         ("SET work_mem = 'much'", "22023 invalid value"),
         ("SET wal_level = 'Minimal'", "22023 replication needs"),
@@ -149,6 +136,19 @@ fn wrong_changes_reach_nobody(group: &TestGroup) {
     group.wait_in_step(TIMEOUT).expect("in step");
     for server in &group.servers {
         assert!(!server.data.join("pg_group.config").exists());
+    }
+    // Values are judged together with those that wait for a restart.
+    for (change, error) in [
+        ("SET ssl_ciphers = 'HIGH'", ""),
+        ("SET ssl_groups = 'X25519'", ""),
+        ("SET ssl_max_protocol_version = 'TLSv1.2'", ""),
+        ("SET max_connections = 900", ""),
+        ("SET reserved_connections = 800", ""),
+        ("RESET max_connections", "22023"),
+        ("RESET ALL", ""),
+    ] {
+        let said = outcome(admin.batch_execute(&format!("ALTER SYSTEM {change} FOR GROUP")));
+        assert_eq!(said.split(' ').next(), Some(error), "{change}: {said}");
     }
 }
 

@@ -322,7 +322,7 @@ fn a_member_that_has_missed_a_unique_build_keeps_its_readers_and_adds_no_duplica
 
     let (mut reader, build) = held_up(&group, "CREATE UNIQUE INDEX CONCURRENTLY two ON t (abs(v))");
     group.join(&mut |_| {}).expect("a fourth member");
-    group.execute(4, "INSERT INTO t VALUES (11, -2)");
+    group.execute(4, "INSERT INTO t VALUES (11, 11)");
     group.execute(4, "ALTER DATABASE app STOP REPLICATION");
     await_any(
         &mut group.client(2),
