@@ -31,7 +31,7 @@ pub enum Message {
     /// The settings of a session, for the work on this table or index that it delegates next.
     Context { relation: u32, settings: Settings },
     /// A unique index is about to become valid, and writers of its table are kept out. Each member
-    /// that has not done the job with this id builds the index before it writes there.
+    /// that has not done the job with this id builds the index now.
     Missed { id: u64, table: u32, index: u32 },
     /// Asks who has a leftover of REINDEX CONCURRENTLY with this name.
     FindLeftover { schema: u32, name: Vec<u8> },

@@ -7,7 +7,7 @@
 //! 2. The last transaction of the statement locks the table in SHARE mode. It fails if the member
 //!    has committed anything between the beginning of the build and that lock.
 //! 3. From the lock on, it is as with a plain CREATE UNIQUE INDEX. Certification keeps out writers
-//!    that did not wait, and the member lets nobody write to the table until it has the index.
+//!    that did not wait, and the member builds the index when it applies the transaction.
 
 use crate::capture::maintenance::{self, Message};
 use crate::capture::scope::{self, Scope};

@@ -101,13 +101,11 @@ impl Applier<'_> {
     }
 
     /// Builds the index of [`Message::Missed`], which the changeset has set aside here. It must be
-    /// in that state, because only then does the build keep older snapshots from using it. A member
-    /// with clients builds it in the background, so that their reads go on.
+    /// in that state, because only then does the build keep older snapshots from using it. It can't
+    /// be put off: later statements, such as upserts, rely on a unique index.
     pub(super) fn build_missed(&mut self) -> Result<()> {
         match self.schema.missed.take() {
-            Some((table, index)) if !shmem::group().is_open() => {
-                self.memory.within(|| self.reindex(table, index))
-            }
+            Some((table, index)) => self.memory.within(|| self.reindex(table, index)),
             _ => Ok(()),
         }
     }

@@ -308,17 +308,14 @@ fn a_member_that_has_missed_a_unique_build_keeps_its_readers_and_adds_no_duplica
         .expect("resume");
     group.wait_in_step(support::TIMEOUT).expect("it catches up");
     assert_eq!(text(&mut old, "SELECT id FROM t WHERE v = 1"), "1");
-    drop(old);
-    await_any(
-        &mut group.client(3),
-        "SELECT bool_and(indisvalid)::int4 FROM pg_index",
-    );
     group.await_online(3);
     fails(
         &mut group.client(3),
         "INSERT INTO t VALUES (11, 2)",
         "23505",
     );
+    group.execute(3, "INSERT INTO t VALUES (11, 2) ON CONFLICT (v) DO NOTHING");
+    drop(old);
 
     let (mut reader, build) = held_up(&group, "CREATE UNIQUE INDEX CONCURRENTLY two ON t (abs(v))");
     group.join(&mut |_| {}).expect("a fourth member");
