@@ -100,6 +100,14 @@ fn parameter(written: &CStr, value: Option<&CStr>) -> Result<Change> {
             .detail("Each member has its own value.")
             .hint("Use ALTER SYSTEM without FOR GROUP on each member."));
     }
+    if let Some(rules) = shown
+        .strip_suffix(".conf")
+        .filter(|rules| File::of_rules(rules.as_bytes()).is_some())
+    {
+        let message = format!("unrecognized configuration parameter \"{shown}\"");
+        return Err(PgError::new("42704", message)
+            .hint(format!("The group's rules have the name \"{rules}\".")));
+    }
     if !fits_file(&name) {
         let message = format!("a configuration file cannot have the parameter name \"{shown}\"");
         return Err(PgError::new("42602", message));

@@ -1,7 +1,8 @@
-//! The checks that PostgreSQL makes only when it starts, and that ALTER SYSTEM therefore lacks. A
+//! Checks that PostgreSQL makes only when it starts, and that ALTER SYSTEM therefore lacks. A
 //! value of the group that fails one would keep every member down after its next stop.
 //!
-//! They are those of `PostmasterMain`, `ReadControlFile` and `be_tls_init`.
+//! They are those of `PostmasterMain`, `InitializeMaxBackends`, `ReadControlFile` and
+//! `be_tls_init`.
 
 use crate::commands::start_stop::NEEDS_WAL;
 use crate::pg::configuration::NextStart;
@@ -10,6 +11,11 @@ use crate::pg::sys;
 use std::ffi::{CStr, OsStr};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+
+/// `MAX_BACKENDS`, less room for the processes of replication.
+const PROCESSES_MAX: i64 = (1 << 18) - 1024;
+/// A place in a shared table of locks takes more memory than this.
+const LOCK_BYTES_MIN: i64 = 128;
 
 /// Fails if a server could not start after the change of this parameter. It looks only at what the
 /// parameter takes part in, so that several faults can be corrected one by one.
@@ -21,6 +27,16 @@ pub(super) fn check(name: &CStr, next: &NextStart) -> Result<()> {
             if number(c"reserved_connections")? + number(c"superuser_reserved_connections")? >= number(c"max_connections")? =>
         {
             "\"superuser_reserved_connections\" plus \"reserved_connections\" must be less than \"max_connections\"".into()
+        }
+        "max_connections" | "max_worker_processes" | "max_wal_senders" | "autovacuum_worker_slots"
+            if processes(next)? > PROCESSES_MAX =>
+        {
+            "too many server processes configured".into()
+        }
+        "max_locks_per_transaction" | "max_pred_locks_per_transaction"
+            if number(name)? * processes(next)? * LOCK_BYTES_MIN > memory_bytes() =>
+        {
+            format!("\"{shown}\" needs more than the memory of this machine")
         }
         "min_wal_size" | "max_wal_size" if number(name)? << 20 < 2 * segment_bytes() => {
             format!("\"{shown}\" must be at least twice \"wal_segment_size\"")
@@ -43,6 +59,16 @@ pub(super) fn check(name: &CStr, next: &NextStart) -> Result<()> {
         _ => return Ok(()),
     };
     Err(PgError::new("22023", fault).detail("Members could not start with this value."))
+}
+
+fn processes(next: &NextStart) -> Result<i64> {
+    let kinds = [
+        c"max_connections",
+        c"max_worker_processes",
+        c"max_wal_senders",
+        c"autovacuum_worker_slots",
+    ];
+    kinds.into_iter().map(|name| next.number(name)).sum()
 }
 
 fn exists(file: &CStr) -> bool {

@@ -88,6 +88,12 @@ fn wrong_changes_reach_nobody(group: &TestGroup) {
             "22023 \"ssl_min",
         ),
         ("SET ssl = on", "22023 \"ssl\" needs"),
+        ("SET max_connections = 262143", "22023 too many"),
+        (
+            "SET max_locks_per_transaction = 2000000000",
+            "22023 \"max_locks",
+        ),
+        ("SET pg_hba.conf = 'host all all all reject'", "42704 "),
         ("SET no_such = 1", "42704 "),
         ("SET a.b.c = 1", "42602 "),
         ("SET a.b = E'x\\ny'", "22023 "),
