@@ -188,6 +188,9 @@ not_again() {
 		gives $'104\n104\n104' each orders a b c && ! grep restoring "$homes"/[ab]/log
 }
 step "the same command restores neither a wiped first peer nor one that restarts" not_again
+step "a second restore does not join the group of the first" refused 'member of the live group main2' \
+	on d timeout 120 pgr run -D again --peers b,c --advertise 10.0.0.4 --secret-file secret \
+	--backup-dir /mnt/backups --group main3 --restore main
 fulls() { find "$repository/backup/$(stanza "$1")" -maxdepth 1 -name '*F' -printf '%f\n' | sort; }
 is_gone() { [ ! -e "$1" ]; }
 expired() {

@@ -61,7 +61,8 @@ pub fn leftovers(
 ) -> libpq::Result<Vec<String>> {
     let rows = database.query(&format!(
         "{OWN_INVALID} AND {IS_COPY} AND NOT EXISTS (
-            SELECT FROM pg_stat_progress_create_index WHERE datname = current_database()) ORDER BY 1"
+            SELECT FROM pg_stat_progress_create_index
+            WHERE coalesce(datname, current_database()) = current_database()) ORDER BY 1"
     ))?;
     let describe = |row: &Row| {
         let index = row.text(0);

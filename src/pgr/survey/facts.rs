@@ -50,6 +50,15 @@ pub enum Archiving {
     Failing,
 }
 
+/// Whether the rules of access have let a failed login come as far as its password. `None` if the
+/// message does not tell. libpq gives no SQLSTATE for a login.
+pub(super) fn admits(error: &str) -> Option<bool> {
+    match (error.contains("password"), error.contains("pg_hba.conf")) {
+        (false, false) => None,
+        (asks, _) => Some(asks),
+    }
+}
+
 impl Archiving {
     pub fn name(self) -> &'static str {
         match self {

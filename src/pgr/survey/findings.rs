@@ -2,7 +2,7 @@
 
 use super::Survey;
 use super::configuration::{Kind, Rules};
-use super::facts::{Archiving, Facts};
+use super::facts::{Archiving, Facts, admits};
 use std::collections::BTreeSet;
 
 /// Two clocks may be this far apart.
@@ -59,6 +59,14 @@ impl Survey {
 
     /// The rules of a member that keeps `pgr` out can't be read, but its refusal tells of them.
     fn difference_of_logins(&self) -> Option<String> {
+        // By these, equal rules treat a client differently.
+        let rules = self
+            .answers()
+            .filter_map(|(_, facts)| facts.configuration.rules.as_ref());
+        let is_relative = |line: &String| line.contains("samehost") || line.contains("samenet");
+        if rules.flat_map(|rules| &rules.hba).any(is_relative) {
+            return None;
+        }
         let texts = ["rejected", "admitted"].map(String::from);
         let verdicts = self.0.iter().filter_map(|(id, answer)| {
             let is_admitted = match answer {
@@ -77,15 +85,6 @@ impl Survey {
             &camps(verdicts),
             true,
         )
-    }
-}
-
-/// Whether the rules of access have let a failed login come as far as its password. `None` if the
-/// message does not tell. libpq gives no SQLSTATE for a login.
-pub(super) fn admits(error: &str) -> Option<bool> {
-    match (error.contains("password"), error.contains("pg_hba.conf")) {
-        (false, false) => None,
-        (asks, _) => Some(asks),
     }
 }
 

@@ -31,7 +31,7 @@ impl Survey {
         let is_refused = |answer: &Answer<Facts>| {
             answer
                 .as_ref()
-                .is_err_and(|why| findings::admits(why).is_some())
+                .is_err_and(|why| facts::admits(why).is_some())
         };
         let own = report.own().filter(|_| all.values().any(is_refused));
         let login = own.map(|member| ways.try_login(member));

@@ -157,16 +157,14 @@ fn is_meant(name: &Name, source: &str) -> bool {
 }
 
 /// The ids and names of the groups that a restore as `group` must not join. A restored group that
-/// takes backups may have got another name since, after a lost majority.
+/// has taken backups may have got another name since, after a lost majority.
 pub fn originals(plan: &Plan, source: &Source, group: &str) -> Result<BTreeSet<(u64, String)>> {
-    let is_original = |name: &Name| {
-        is_meant(name, &source.name) || plan.schedule.is_none() && name.group != spelled(group)
-    };
-    let names = plan
-        .repository
-        .stanzas()?
-        .into_iter()
-        .map(|stanza| stanza.name);
+    let all = plan.repository.stanzas()?;
+    let is_own = |name: &Name| name.group == spelled(group);
+    let may_be_renamed = plan.schedule.is_some() && all.iter().any(|stanza| is_own(&stanza.name));
+    let is_original =
+        |name: &Name| is_meant(name, &source.name) || !may_be_renamed && !is_own(name);
+    let names = all.into_iter().map(|stanza| stanza.name);
     Ok(names
         .filter(is_original)
         .map(|name| (name.group_id, name.group))
