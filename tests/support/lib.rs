@@ -167,9 +167,8 @@ impl Drop for TestGroup {
 
 /// The top folder of the checkout.
 pub fn checkout() -> PathBuf {
-    let mut tests = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    tests.pop();
-    tests
+    let own = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    own.ancestors().nth(2).expect("tests/support").into()
 }
 
 /// Where the servers' programs are. A relative `PGR_BINDIR` begins at the top of the checkout.

@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-const GATEWAY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/bin/appia-gateway");
+const GATEWAY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/bin/appia-gateway");
 
 struct Process(Child);
 
