@@ -10,6 +10,9 @@ use pgr_core::ids::{Gid, GroupId, Oid};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+/// An empty file in data that was a member's until its archive recovery ended.
+const RESTORED: &str = "pg_group.restored";
+
 #[unsafe(no_mangle)]
 extern "C" fn pgr_startup() {
     boundary(startup);
@@ -49,9 +52,15 @@ fn startup() -> Result<()> {
         )
         .hint("Restore this server from a copy of another member.")
     })?;
+    let restored = Path::new(shmem::DATA_DIR).join(RESTORED);
     let Some(state) = found else {
+        shmem::chores()
+            .is_restored
+            .store(restored.exists().into(), Ordering::Relaxed);
         return left();
     };
+    // Usually there is none.
+    let _ = std::fs::remove_file(restored);
     shmem::group()
         .group_id
         .store(state.group.0, Ordering::Relaxed);
@@ -96,12 +105,15 @@ fn archive_recovery_ends() -> Result<()> {
         has_locks: false,
         name: name.clone(),
     });
-    process::left::leave(left.as_ref()).map_err(|e| {
-        PgError::new(
-            "58030",
-            format!("could not leave replication group \"{name}\" after archive recovery: {e}"),
-        )
-    })?;
+    let marked = group_file::replace(Path::new(shmem::DATA_DIR), RESTORED, b"");
+    marked
+        .and_then(|()| process::left::leave(left.as_ref()))
+        .map_err(|e| {
+            PgError::new(
+                "58030",
+                format!("could not leave replication group \"{name}\" after archive recovery: {e}"),
+            )
+        })?;
     let then = match left {
         Some(_) => "takes no writes until ALTER DATABASE ... ALLOW WRITES",
         None => "is an ordinary one",

@@ -13,10 +13,6 @@ use pgr_core::shmem::answers::Answer;
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
-use std::time::Duration;
-
-/// A member that applies nothing for this long is not waited for.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 thread_local! {
     /// Libraries that all members had when this session asked.
@@ -45,7 +41,7 @@ pub(super) fn ask(name: &CStr) -> Result<()> {
         name,
     })?;
     let whether = format!("it has library \"{}\"", name.to_string_lossy());
-    let poll = inquiry::ask(&sent, Silence::Consents(TIMEOUT, &whether))?;
+    let poll = inquiry::ask(&sent, Silence::Consents(inquiry::LOOKUP_TIMEOUT, &whether))?;
     poll.objection()
         .map_or(Ok(()), |error| Err(missing(name, error)))
 }

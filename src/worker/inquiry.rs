@@ -28,6 +28,9 @@ pub const TASK: Oid = Oid(FIRST_NORMAL_OID - 1);
 /// be made again.
 const AWAY: Duration = Duration::from_secs(5);
 
+/// How long a member may take for an answer that it only has to look up.
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// What it means if a member does not answer.
 #[derive(Clone, Copy)]
 pub enum Silence<'a> {

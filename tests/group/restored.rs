@@ -4,6 +4,7 @@
 use crate::held::await_waiting;
 use crate::leaving::takes_no_writes;
 use local_group::Server;
+use local_group::group::GROUP_PORT_OFFSET;
 use local_group::group::query_one;
 use local_group::server::StopMode;
 use support::archive::{self, Restored};
@@ -117,6 +118,14 @@ fn a_restore_names_the_index_that_its_member_had_yet_to_build() {
     let is_paused = "SELECT pg_is_wal_replay_paused()::int4::int8";
     group.await_value(restored, is_paused, 1);
     assert!(warns("SELECT pg_promote()"));
+    assert!(warns("SELECT"));
+    restored.stop(StopMode::Fast).expect("stop");
+    let gcs = format!(
+        "replication_gcs = 'egcs:listen=127.0.0.9:{}'\n",
+        restored.port + GROUP_PORT_OFFSET
+    );
+    restored.configure(&gcs).expect("configure");
+    restored.start(TIMEOUT).expect("start");
     assert!(warns("REINDEX INDEX late"));
     assert!(!warns("SELECT"));
 }

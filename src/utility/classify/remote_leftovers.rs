@@ -7,7 +7,8 @@ use super::nodes::{node, nodes};
 use crate::capture::maintenance::Message;
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{elog, names, query, rebuild, relation, shmem, sys, transaction};
+use crate::pg::text::c_string;
+use crate::pg::{elog, local, names, query, rebuild, relation, shmem, sys, transaction};
 use crate::process::view::others;
 use crate::worker::inquiry::{self, Silence};
 use crate::worker::locks::maintenance_workers;
@@ -15,10 +16,6 @@ use pgr_core::ids::MemberId;
 use pgr_core::locks::job::Work;
 use pgr_core::mode::Release;
 use std::ffi::CStr;
-use std::time::Duration;
-
-/// A member that applies nothing for this long is not waited for.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Leftover {
     member: MemberId,
@@ -47,7 +44,13 @@ pub(super) fn run(statement: *mut sys::Node, top_level: bool) -> Result<bool> {
                 last.map_or(c"", |last| CStr::from_ptr(last)),
             )
         };
-        if !rebuild::is_leftover_name(name) || names::listed_relation(list, 0)?.is_some() {
+        if !rebuild::is_leftover_name(name) {
+            continue;
+        }
+        if let Some(own) = names::listed_relation(list, 0)? {
+            if local::is_leftover(own)? {
+                warn_of_namesakes(list, name)?;
+            }
             continue;
         }
         let found = find(list, name)?;
@@ -75,6 +78,25 @@ pub(super) fn run(statement: *mut sys::Node, top_level: bool) -> Result<bool> {
     Ok(false)
 }
 
+/// Two attempts that fail on different members leave two indexes, as on one server, but with one
+/// name. Each takes a statement.
+fn warn_of_namesakes(list: &sys::List, name: &CStr) -> Result<()> {
+    for Leftover { member, .. } in find(list, name)? {
+        if member != shmem::group().me() {
+            let message = format!(
+                "member {member} has another index \"{}\"",
+                name.to_string_lossy()
+            );
+            elog::warn(
+                &c_string(&message)?,
+                c"REINDEX CONCURRENTLY has left one behind there, too.",
+                c"Run DROP INDEX again to drop that one.",
+            )?;
+        }
+    }
+    Ok(())
+}
+
 fn can_ask() -> bool {
     shmem::lock_state().mode().maintains_all_members()
         && shmem::group().all_run(Release::V0_5)
@@ -88,7 +110,7 @@ fn find(list: &sys::List, name: &CStr) -> Result<Vec<Leftover>> {
     for schema in names::searched_schemas(list)? {
         let name = name.to_bytes().to_vec();
         let sent = maintenance_workers::send(0, &Message::FindLeftover { schema, name })?;
-        let poll = inquiry::ask(&sent, Silence::Consents(TIMEOUT, &whether))?;
+        let poll = inquiry::ask(&sent, Silence::Consents(inquiry::LOOKUP_TIMEOUT, &whether))?;
         let found = poll.answers.into_iter().filter_map(|(member, answer)| {
             let [table, oid] = answer.value.map(|oid| oid as u32);
             (oid != 0).then_some(Leftover { member, table, oid })

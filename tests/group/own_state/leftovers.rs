@@ -116,6 +116,18 @@ fn another_member_names_and_drops_a_leftover() {
         assert_eq!(code(sql).as_deref(), wanted, "{sql}");
         assert_eq!(values(&group, LEFT), ["0", left, "0"], "{sql}");
     }
+
+    cancel_reindex(&group, 3);
+    for (wanted, left) in [(1, ["0", "1", "3"]), (0, ["0", "0", "3"])] {
+        let sql = "DROP INDEX CONCURRENTLY t_pkey_ccnew";
+        let said = group.servers[2].notices_of("app", sql, sql).expect(sql);
+        assert_eq!(
+            said.concat().matches("member 2 has another index").count(),
+            wanted,
+            "{said:?}"
+        );
+        assert_eq!(values(&group, LEFT), left);
+    }
     assert_sound(&group);
 }
 
