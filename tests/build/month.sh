@@ -11,8 +11,7 @@ install -d -o "$(account)" "$repository"
 echo 'mount --bind "$HOME/../mnt" /mnt' >>"$homes/boot"
 at_exit=('crash d' "${at_exit[@]}")
 
-# A day of this month has 20 seconds.
-export PGPASSWORD=x PGR_BACKUP_INTERVAL=20s PGBACKREST_COMPRESS_LEVEL=1
+export PGPASSWORD=x PGBACKREST_COMPRESS_LEVEL=1
 old=$(openssl rand -hex 32) new=$(openssl rand -hex 32)
 save() { echo "$3" | install -m 600 -o "$(account)" /dev/stdin "$homes/$1/$2"; } # machine, file, text
 for name in a b c; do
@@ -110,11 +109,14 @@ step "another member takes a new copy" resynced
 has_new_stanza() { ! grep -qxF "$(stanza "$1")" <<<"$first" && has_backup_after 0 "$1"; }
 step "both begin a new stanza" each 'at_last has_new_stanza' b c
 
+# Backups in quick succession take all of a small machine, so members take them only for a while.
+back_up_every() { halt "$2" && PGR_BACKUP_INTERVAL=$1 boot "$2" && gets_ready "$2"; } # interval, machine
 lost() {
-	has_archived a && wipe a && writes_on &&
+	back_up_every 20s c && is_whole && has_archived a && wipe a && writes_on &&
 		in_gap=$(on b psql -XqAt -U postgres app -c 'INSERT INTO orders VALUES (101)' \
 			-c 'SHOW replication_last_gid') &&
-		logged ask b 'INSERT INTO orders VALUES (102)' && back_up_again b c
+		logged ask b 'INSERT INTO orders VALUES (102)' && back_up_again c && has_archived b &&
+		back_up_every 1d c && gets_ready b && writes_on
 }
 task "the loss of the member with the oldest backups, while backups go on" lost
 
@@ -154,6 +156,12 @@ step "a target that can't be reached is refused" out_of_reach
 save d secret "$new"
 step "a copy with the variables of a member does not join the live group" no_copy 'member of the live group main' \
 	's/^env .* pgr run/PGR_PEERS=b,c PGR_ADVERTISE=10.0.0.4 PGR_SECRET_FILE=secret pgr run/; s/--listen [^ ]*//'
+unreadable() {
+	local command='pgr run -D again --peers b,c --advertise 10.0.0.4 --secret-file secret --backup-dir /mnt/closed --group x --restore'
+	mkdir -m 0 "$homes/mnt/closed" && refused 'member of the live group main' on d timeout 120 bash -c "$command main" &&
+		command="$command other" boot d && says d 'only the repository can tell' && signal TERM d && wait "${job_of[d]}"
+}
+step "nor does one that can't read the repository" unreadable
 
 # The client goes on until its table is gone.
 mistake() {
@@ -175,8 +183,6 @@ restored() {
 	says a 'starting point-in-time recovery' && crash a && boot a && is_whole
 }
 old_files() { find "$repository" -path '*/main-*' -type f -printf '%p %s %T@\n' | sort | cksum; }
-# The restored group soon lets its backups expire.
-export PGR_BACKUP_INTERVAL=10s PGR_BACKUP_RETENTION=1s
 task "the whole group is restored to just before that, though the restore is killed once" restored
 cp "$work/before" "$homes/d/acknowledged"
 has_moment() { nothing_lost "$1" && gives 101 orders "$1" && is_configured "$1"; }
@@ -195,7 +201,8 @@ fulls() { find "$repository/backup/$(stanza "$1")" -maxdepth 1 -name '*F' -print
 is_gone() { [ ! -e "$1" ]; }
 expired() {
 	local oldest
-	are_backed_up c && oldest=$(fulls c | sed -n 1p) && [ -n "$oldest" ] &&
+	are_backed_up a b c && oldest=$(fulls c | sed -n 1p) && [ -n "$oldest" ] &&
+		PGR_BACKUP_RETENTION=1s back_up_every 10s c &&
 		at_last is_gone "$repository/backup/$(stanza c)/$oldest" &&
 		at_last is_gone "$repository/archive/$ended" && gives "$untouched" old_files &&
 		attempt d bash -c "$(recipe backups 'Watch the backups')" && grep -q "$(stanza c)" "$work/log"
@@ -217,7 +224,6 @@ all_lost() {
 step "when all are lost again, neither the old target nor an empty group comes back" all_lost
 
 # A group of one, with an encrypted repository of its own, and only one backup.
-unset PGR_BACKUP_RETENTION
 export PGR_BACKUP_INTERVAL=10000d PGR_BACKUP_CONFIG=../backups.conf
 printf '%s\n' '[global]' repo1-path=/mnt/backups/other repo1-cipher-{type=aes-256-cbc,pass=x} >"$homes/backups.conf"
 copy=${copy/ --backup-dir \/mnt\/backups/} copy=${copy/ --restore-to*/}
@@ -228,7 +234,7 @@ latest() {
 	local segment
 	local command='POSTGRES_DB=app POSTGRES_PASSWORD=x pgr run -D data --form'
 	PGR_BACKUP_INTERVAL=off boot a && gets_ready a && logged ask a 'ALTER SYSTEM SET cluster_name = a' &&
-		halt a && boot a && gets_ready a &&
+		halt a && echo "data_directory = '${data_of[a]}'" >>"${data_of[a]}/postgresql.conf" && boot a && gets_ready a &&
 		are_backed_up a && logged ask a 'CREATE TABLE orders (id int4); CREATE INDEX ON orders (id)' &&
 		has_row 1 &&
 		segment=$(ask a 'SELECT pg_walfile_name(pg_current_wal_insert_lsn())') && has_row 2 &&

@@ -5,7 +5,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-const NAME: &str = "postgresql.auto.conf";
+/// The file in the data directory.
+pub const NAME: &str = "postgresql.auto.conf";
 const SETTING: &str = "replication_gcs";
 
 /// Sets the value durably, as ALTER SYSTEM does. The caller keeps that statement out meanwhile.
@@ -53,14 +54,14 @@ pub(super) fn line(name: &[u8], value: &[u8]) -> Vec<u8> {
     line
 }
 
-/// The settings that the file has, in lower case.
-pub fn names(data_dir: &Path) -> io::Result<BTreeSet<String>> {
-    let content = read(data_dir)?;
+/// The settings that the content of any configuration file has, in lower case.
+#[must_use]
+pub fn names(content: &[u8]) -> BTreeSet<String> {
     let words = content.split(|b| *b == b'\n').map(first_word);
     let names = words.filter(|word| word.first().is_some_and(|b| *b != b'#'));
-    Ok(names
+    names
         .map(|name| String::from_utf8_lossy(name).to_ascii_lowercase())
-        .collect())
+        .collect()
 }
 
 fn read(data_dir: &Path) -> io::Result<Vec<u8>> {
@@ -75,7 +76,8 @@ fn first_word(line: &[u8]) -> &[u8] {
     words.next().unwrap_or_default()
 }
 
-pub(super) fn without(setting: impl AsRef<[u8]>, content: &[u8]) -> Vec<u8> {
+/// The content of any configuration file, less the lines that have this setting.
+pub fn without(setting: impl AsRef<[u8]>, content: &[u8]) -> Vec<u8> {
     let sets_it = |line: &[u8]| first_word(line).eq_ignore_ascii_case(setting.as_ref());
     let lines = content.split_inclusive(|b| *b == b'\n');
     let mut rest: Vec<u8> = lines

@@ -5,7 +5,8 @@ use super::nonce::Nonces;
 use super::start::Site;
 use super::start_error::StartError;
 use super::{rejoin, resolve};
-use crate::coordinator::transfer::GUEST_PREFIX;
+use crate::coordinator::transfer::{Frame, GUEST_PREFIX};
+use crate::datadir::group_file::State;
 use crate::gcs::TICK_MS;
 use crate::gcs::egcs::auth::{Handshake, Local, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
@@ -18,7 +19,7 @@ use bytes::{Bytes, BytesMut};
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 /// Ticks that a seed may take to connect, and for each answer in the handshake.
@@ -240,31 +241,6 @@ pub fn greet(site: &Site, address: SocketAddr, group: GroupId, member: MemberId)
     }
 }
 
-/// Completes a guest's handshake with a member of this group, which may be [`GroupId::ANY`], and
-/// ends the connection. The caller needs no server.
-pub fn knock(trust: &Trust, group: GroupId, address: &str) -> io::Result<()> {
-    let mut asking = Asking {
-        local: Local {
-            group,
-            member: MemberId(0),
-            incarnation: Incarnation(0),
-            kind: 0,
-            fingerprint: String::new(),
-            secrets: trust.secrets.clone(),
-        },
-        credentials: trust.credentials.clone(),
-        takes_plain: false,
-        nonces: Nonces::new()?,
-        request: Bytes::new(),
-        go_on: &mut |_| true,
-    };
-    match asking.connect(address) {
-        Ok(_) => Ok(()),
-        Err(Ask::Failed(e)) => Err(e),
-        Err(Ask::Stopped) => Err(ErrorKind::Interrupted.into()),
-    }
-}
-
 /// The connection of a server that takes a copy before it joins. It is always encrypted.
 pub struct Guest {
     wire: Wire,
@@ -274,6 +250,8 @@ pub struct Guest {
 impl Guest {
     /// Longest wait of [`Guest::receive`]. The caller also has a process to serve.
     const TIMEOUT: Duration = Duration::from_millis(1);
+    /// How long a member may take to describe its group.
+    const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Connects to a member. `go_on` is as for [`join`].
     pub fn connect(
@@ -284,12 +262,58 @@ impl Guest {
     ) -> io::Result<Guest> {
         let mut asking = Asking::new(site, group, Nonces::new()?, go_on);
         asking.takes_plain = false;
+        Guest::open(asking, seed)
+    }
+
+    /// Connects to a member of any group. The caller needs no server.
+    pub fn visit(trust: &Trust, address: &str) -> io::Result<Guest> {
+        let asking = Asking {
+            local: Local {
+                group: GroupId::ANY,
+                member: MemberId(0),
+                incarnation: Incarnation(0),
+                kind: 0,
+                fingerprint: String::new(),
+                secrets: trust.secrets.clone(),
+            },
+            credentials: trust.credentials.clone(),
+            takes_plain: false,
+            nonces: Nonces::new()?,
+            request: Bytes::new(),
+            go_on: &mut |_| true,
+        };
+        Guest::open(asking, address)
+    }
+
+    fn open(mut asking: Asking<'_>, seed: &str) -> io::Result<Guest> {
         let (wire, session) = asking.connect(seed).map_err(|ask| match ask {
             Ask::Failed(e) => e,
             Ask::Stopped => ErrorKind::Interrupted.into(),
         })?;
         wire.tcp.set_read_timeout(Some(Guest::TIMEOUT))?;
         Ok(Guest { wire, session })
+    }
+
+    /// Asks the member about its group. It answers only if it can give a copy.
+    pub fn describe(&mut self, go_on: &mut dyn FnMut(Option<&str>) -> bool) -> io::Result<State> {
+        self.send(&Frame::Describe.encode(0))?;
+        let begun = Instant::now();
+        while begun.elapsed() < Guest::ANSWER_TIMEOUT {
+            if !go_on(None) {
+                return Err(ErrorKind::Interrupted.into());
+            }
+            if let Some(bytes) = self.receive()? {
+                let answer = match Frame::decode(bytes) {
+                    Some((_, Frame::Data(_, state))) => {
+                        State::decode(&state).map_err(|e| e.to_string())
+                    }
+                    Some((_, Frame::Close(why))) => Err(why),
+                    _ => Err("it runs an earlier release, which can't give a copy".into()),
+                };
+                return answer.map_err(io::Error::other);
+            }
+        }
+        Err(io::Error::other("it does not answer"))
     }
 
     /// Sends the frame of a transfer.

@@ -7,7 +7,6 @@ use super::own_data::{Search, Verdict};
 use super::transfers::{End, Transfers};
 use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
-use pgr_core::coordinator::transfer::Frame;
 use pgr_core::datadir::group_file::State;
 use pgr_core::datadir::resync_files::{self, Successor, Terms};
 use pgr_core::gcs::TICK_MS;
@@ -18,8 +17,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
-/// How long a member may take to describe its group.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Is called again and again, at times with the progress. Returns false to end the attempt.
 pub type GoOn<'a> = &'a mut dyn FnMut(Option<&str>) -> bool;
@@ -39,7 +36,7 @@ pub fn find(
 ) -> Result<(String, State), String> {
     let mut problems = Vec::new();
     for seed in seeds.iter().filter(|seed| **seed != site.address) {
-        match describe(site, seed, group, go_on) {
+        match Guest::connect(site, seed, group, go_on).and_then(|mut guest| guest.describe(go_on)) {
             Ok(state) => return Ok((seed.clone(), state)),
             Err(why) => problems.push(format!("{seed}: {why}")),
         }
@@ -50,27 +47,6 @@ pub fn find(
     } else {
         problems.join("; ")
     })
-}
-
-fn describe(site: &Site, seed: &str, group: GroupId, go_on: GoOn<'_>) -> Result<State, String> {
-    let mut guest = Guest::connect(site, seed, group, go_on).map_err(|e| e.to_string())?;
-    guest
-        .send(&Frame::Describe.encode(0))
-        .map_err(|e| e.to_string())?;
-    let begun = Instant::now();
-    while begun.elapsed() < TIMEOUT {
-        check(go_on, None)?;
-        if let Some(bytes) = guest.receive().map_err(|e| e.to_string())? {
-            return match Frame::decode(bytes) {
-                Some((_, Frame::Data(_, state))) => {
-                    State::decode(&state).map_err(|e| e.to_string())
-                }
-                Some((_, Frame::Close(why))) => Err(why),
-                _ => Err("it runs an earlier release, which can't give a copy".into()),
-            };
-        }
-    }
-    Err("it does not answer".into())
 }
 
 /// Waits until it is known that this server has nothing to lose.

@@ -18,8 +18,7 @@ use local_group::Result;
 use pgr_core::gcs::egcs::secret::AuthError;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::gcs::options::Address;
-use pgr_core::ids::GroupId;
-use pgr_core::runtime::join;
+use pgr_core::runtime::join::Guest;
 use std::time::Instant;
 
 pub enum Way {
@@ -29,7 +28,8 @@ pub enum Way {
 }
 
 enum Peer {
-    Member,
+    /// Without a connection if the group has certificates, which only a server can show.
+    Member(Option<Box<Guest>>),
     Empty,
 }
 
@@ -73,17 +73,19 @@ fn decide_with_secret(
     while watch.secrets() == secrets {
         let (mut news, mut are_empty) = (vec![aim.clone()], true);
         for peer in place.others() {
-            match ask(peer, place, &trust, options) {
-                Ok(Peer::Member) => {
-                    check_not_original(peer, &trust, options)?;
-                    return Ok(Some(Way::Join(peer.clone())));
+            let why = match ask(peer, place, &trust, options) {
+                Ok(Peer::Member(guest)) => match check_not_original(peer, guest, options)? {
+                    Ok(()) => return Ok(Some(Way::Join(peer.clone()))),
+                    Err(why) => why,
+                },
+                Ok(Peer::Empty) => {
+                    news.push(format!("{peer}: it is empty"));
+                    continue;
                 }
-                Ok(Peer::Empty) => news.push(format!("{peer}: it is empty")),
-                Err(why) => {
-                    are_empty = false;
-                    news.push(format!("{peer}: {why}"));
-                }
-            }
+                Err(why) => why,
+            };
+            are_empty = false;
+            news.push(format!("{peer}: {why}"));
         }
         if forms && are_empty {
             return Ok(Some(Way::Form));
@@ -97,34 +99,53 @@ fn decide_with_secret(
 
 /// A machine that was told to restore may join the restored group, but never the original. It would
 /// get the present data, and could take the place of a member that is down.
-fn check_not_original(member: &Address, trust: &Trust, options: &Options) -> Result<()> {
+///
+/// The inner error says why the member's group is not known yet.
+fn check_not_original(
+    member: &Address,
+    guest: Option<Box<Guest>>,
+    options: &Options,
+) -> Result<Answer<()>> {
     let Some((plan, source)) = options.restore() else {
-        return Ok(());
+        return Ok(Ok(()));
     };
-    let originals = match backup::originals(plan, source, &options.group) {
-        // A wiped member must be able to return while the repository is out of reach.
-        Err(_) if options.scheduled().is_some() => return Ok(()),
-        originals => originals?,
+    let refuse = |why| {
+        Err(during("restoring")(format!(
+            "{why}; to join it, leave out --restore"
+        )))
     };
-    let mut originals = originals.into_iter();
-    match originals.find(|(id, _)| join::knock(trust, GroupId(*id), &member.to_string()).is_ok()) {
-        Some((_, name)) => Err(during("restoring")(format!(
-            "{member} is a member of the live group {name}. To restore the group, stop and empty all \
-             machines; for a copy beside it, give neither --peers nor PGR_PEERS; to join it, leave \
-             out --restore"
+    let Some(mut guest) = guest else {
+        return refuse(format!(
+            "{member} asks for a certificate, so its group can't be told from the live one"
+        ));
+    };
+    let group = match guest.describe(&mut |_| true) {
+        Ok(group) => group,
+        Err(why) => return Ok(Err(why.to_string())),
+    };
+    match backup::is_restored(plan, source, &options.group, &group) {
+        Ok(true) => Ok(Ok(())),
+        Ok(false) => refuse(format!(
+            "{member} is a member of the live group {}. To restore the group, stop and empty all \
+             machines; for a copy beside it, give neither --peers nor PGR_PEERS",
+            group.name
+        )),
+        Err(why) => Ok(Err(format!(
+            "only the repository can tell whether group {} is the restored one: {why}",
+            group.name
         ))),
-        None => Ok(()),
     }
 }
 
 fn ask(peer: &Address, place: &Place, trust: &Trust, options: &Options) -> Answer<Peer> {
-    let Err(error) = join::knock(trust, GroupId::ANY, &peer.to_string()) else {
-        return Ok(Peer::Member);
+    let error = match Guest::visit(trust, &peer.to_string()) {
+        Ok(guest) => return Ok(Peer::Member(Some(guest.into()))),
+        Err(error) => error,
     };
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         // Only the server knows them, and will say if they are wrong.
         Some(AuthError::Secret | AuthError::Refused) if options.may_name_certificates() => {
-            Ok(Peer::Member)
+            Ok(Peer::Member(None))
         }
         Some(AuthError::Secret | AuthError::Refused) => Err(format!(
             "{OTHER_SECRET}, or certificates that this machine lacks"

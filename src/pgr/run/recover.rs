@@ -22,6 +22,10 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+const EVERYWHERE: &str = "\nlisten_addresses = '*'\n";
+/// With these settings, the restored server would use the files of the original.
+const PLACES: [&str; 2] = ["data_directory", "external_pid_file"];
+
 pub struct Recovery<'a> {
     pub data: &'a Data,
     pub options: &'a Options,
@@ -45,7 +49,6 @@ impl Recovery<'_> {
             }
         }
         self.data.unstage()?;
-        forget_other_machine(&self.data.path).map_err(during("resetting settings"))?;
         tls::make_own(&self.data.path, host)?;
         self.data.mark(FORMING)?;
         finish(self.data)
@@ -64,6 +67,7 @@ impl Recovery<'_> {
         let mut options = self.options.clone();
         options.data = self.stage()?;
         options.server.extend(way.fetch(&options.data, self.wal)?);
+        forget_other_machine(&options.data).map_err(during("resetting settings"))?;
         let options = with_room_for_prepared(&options)?;
         admit_account(&options.data).map_err(during("changing pg_ident.conf"))?;
         let target = Target::new(Some(options.data.clone()), None)?;
@@ -80,17 +84,30 @@ impl Recovery<'_> {
 
 /// The backup may be that of any member. The rules of access may need its files for TLS.
 fn forget_other_machine(data: &Path) -> std::io::Result<()> {
-    for name in auto_conf::names(data)? {
-        if configuration::is_own(&name, "") && !name.contains("ssl_") {
-            auto_conf::reset(data, &name)?;
-            say(&format!(
-                "{name} described the machine of the backup, and is reset"
-            ));
-        } else if !name.starts_with("recovery_") && name != "restore_command" {
-            say(&format!(
-                "this member alone keeps {name} from the backup's postgresql.auto.conf"
-            ));
+    // Like the other peers, it listens everywhere unless its command says otherwise.
+    for (file, added) in [("postgresql.conf", EVERYWHERE), (auto_conf::NAME, "")] {
+        let mut content = match std::fs::read(data.join(file)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            read => read?,
+        };
+        for name in auto_conf::names(&content) {
+            if configuration::is_own(&name, "") && !name.contains("ssl_")
+                || PLACES.contains(&&*name)
+            {
+                content = auto_conf::without(&name, &content);
+                say(&format!(
+                    "{name} in {file} described the machine of the backup, and is reset"
+                ));
+            } else if file == auto_conf::NAME
+                && !name.starts_with("recovery_")
+                && name != "restore_command"
+            {
+                say(&format!(
+                    "this member alone keeps {name} from the backup's {file}"
+                ));
+            }
         }
+        std::fs::write(data.join(file), [&content, added.as_bytes()].concat())?;
     }
     Ok(())
 }

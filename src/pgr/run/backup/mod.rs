@@ -16,6 +16,6 @@ mod stanza;
 
 pub use archive::{push, server_arguments, set_default_timeout};
 pub use plan::{Plan, Source};
-pub use restore::{Restore, originals};
+pub use restore::{Restore, is_restored};
 pub use schedule::{check_name, spawn};
 pub use stanza::Current;

@@ -12,6 +12,7 @@ use crate::run::log::say;
 use crate::target::Answer;
 use local_group::Result;
 use local_group::libpq::Connection;
+use pgr_core::datadir::group_file::State;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -156,19 +157,34 @@ fn is_meant(name: &Name, source: &str) -> bool {
     name.group == spelled(source) || name.to_string() == source
 }
 
-/// The ids and names of the groups that a restore as `group` must not join. A restored group that
-/// has taken backups may have got another name since, after a lost majority.
-pub fn originals(plan: &Plan, source: &Source, group: &str) -> Result<BTreeSet<(u64, String)>> {
-    let all = plan.repository.stanzas()?;
-    let is_own = |name: &Name| name.group == spelled(group);
-    let may_be_renamed = plan.schedule.is_some() && all.iter().any(|stanza| is_own(&stanza.name));
-    let is_original =
-        |name: &Name| is_meant(name, &source.name) || !may_be_renamed && !is_own(name);
-    let names = all.into_iter().map(|stanza| stanza.name);
-    Ok(names
-        .filter(is_original)
-        .map(|name| (name.group_id, name.group))
-        .collect())
+/// Whether a running group is the one that this restore has formed under `name`.
+///
+/// With that name, the repository is not read: a wiped member must be able to return while it is
+/// out of reach.
+pub fn is_restored(plan: &Plan, source: &Source, name: &str, group: &State) -> Result<bool> {
+    let is_source = group.name == source.name
+        || Name::parse(&source.name).is_some_and(|stanza| stanza.group_id == group.group.0);
+    if is_source || group.name == name {
+        return Ok(!is_source);
+    }
+    Ok(plan.schedule.is_some() && is_successor(&plan.repository.stanzas()?, name, group.group.0))
+}
+
+/// Whether the group with this id can be that of `name`, renamed after a lost majority: its
+/// archives begin when the backups under that name have ended.
+fn is_successor(all: &[Stanza], name: &str, id: u64) -> bool {
+    let former = all
+        .iter()
+        .filter(|stanza| stanza.name.group == spelled(name));
+    let ended = former
+        .flat_map(|stanza| &stanza.backups)
+        .map(|backup| backup.stop)
+        .max();
+    let own = all.iter().filter(|stanza| stanza.name.group_id == id);
+    let begun = own.map(|stanza| stanza.name.created).min();
+    ended
+        .zip(begun)
+        .is_some_and(|(ended, begun)| ended <= begun)
 }
 
 /// Each stanza's last backup before the goal, from the newest.
@@ -281,6 +297,19 @@ mod tests {
         assert_eq!(gids(Goal::Gid(20)), Ok(vec![30, 20]));
         assert_eq!(gids(Goal::Time(Moment::of_seconds(20))), Ok(vec![30]));
         assert!(gids(Goal::Gid(31)).is_err_and(|why| why.contains("than GID 30 of 1970")));
+    }
+
+    #[test]
+    fn only_a_group_that_has_begun_after_the_restored_one_can_be_its_successor() {
+        let all = [
+            stanza("live-000000000000000a-m1-1", &[(10, 5)]),
+            stanza("live-000000000000000a-m2-50", &[]),
+            stanza("restored-000000000000000b-m1-20", &[(21, 0), (30, 9)]),
+            stanza("renamed-000000000000000c-m1-40", &[]),
+        ];
+        let found = [0xa, 0xc, 0xd].map(|id| is_successor(&all, "restored", id));
+        assert_eq!(found, [false, true, false]);
+        assert!(!is_successor(&all, "unused", 0xc));
     }
 
     #[test]
