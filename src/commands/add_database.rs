@@ -19,9 +19,8 @@ use pgr_core::mode::Release;
 use std::ffi::CStr;
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`], up to the databases that exist.
-/// It can be repeated after an error.
+/// It can be repeated after an error. The caller has checked the user's rights.
 pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
-    start_stop::privileged("start")?;
     let group = start_stop::check_start(group, gcs)?;
     let is_new = !databases::has_group();
     if !is_new && !start_stop::is_own_group(&group) {

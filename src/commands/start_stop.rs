@@ -391,7 +391,7 @@ pub fn allow_writes(name: &CStr) -> Result<()> {
 }
 
 /// Whether this server is the only remaining member of its group, as far as it knows.
-pub(super) fn is_alone() -> bool {
+pub fn is_alone() -> bool {
     let me = shmem::group().member.load(Ordering::Relaxed);
     shmem::reports()
         .members

@@ -4,7 +4,7 @@
 
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
-use crate::process::{databases, disks};
+use crate::process::{databases, disks, founding};
 use crate::worker::trips;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
@@ -79,7 +79,10 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         return Ok(null());
     };
     let database = databases::any().unwrap_or_default();
-    let state = disks::shown_state();
+    let state = match disks::shown_state() {
+        GroupState::Online if founding::is_under_way() => GroupState::Joining,
+        state => state,
+    };
     let failure = match state {
         GroupState::Failed => shmem::group().failure.get(),
         GroupState::Stalled => disks::problem(),

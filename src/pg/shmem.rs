@@ -27,6 +27,9 @@ pub struct Server {
     /// PID of the backend that runs START or STOP REPLICATION; 0 for none. Claimed by
     /// compare-and-swap. Released by its owner, or by a process that finds the owner gone.
     pub command_pid: AtomicU32,
+    /// PID of the backend that gives a new group the server's databases; 0 for none. Claimed and
+    /// released by compare-and-swap.
+    pub founder_pid: AtomicU32,
     /// Progress of START REPLICATION, a `starting::Stage`. Moved by compare-and-swap: by the owner
     /// of `command_pid` up to `Closed`, then by the coordinator.
     pub start_stage: AtomicU32,

@@ -7,6 +7,7 @@ pub mod configuration;
 pub mod databases;
 pub mod disks;
 pub mod failover;
+pub mod founding;
 pub mod lag_bound;
 pub mod launchers;
 pub mod left;

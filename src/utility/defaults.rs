@@ -8,6 +8,7 @@ use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
 use crate::pg::{backend, elog, shmem};
+use crate::process::founding::Founding;
 use crate::process::{databases, failover};
 use crate::worker::errors;
 use pgr_core::mode::Release;
@@ -15,6 +16,14 @@ use std::ffi::CStr;
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`].
 pub fn start_server(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
+    start_stop::privileged("start")?;
+    let may_add = shmem::try_shared().is_some()
+        && (!databases::has_group() || start_stop::is_alone() && !databases::is_whole_server());
+    let _founding = may_add.then(Founding::begin).transpose()?;
+    replicate_all(group, gcs)
+}
+
+fn replicate_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
     add_database::add_all(group, gcs)?;
     if !shmem::group().all_run(Release::V0_3) {
         return Err(not_yet("replicate new databases"));
@@ -42,7 +51,7 @@ pub fn update() -> Result<()> {
     if !shmem::group().all_run(Release::CURRENT) {
         return Err(not_yet("update the replication group"));
     }
-    start_server(&c_string(shmem::group().group_name.get().as_bytes())?, None)?;
+    replicate_all(&c_string(shmem::group().group_name.get().as_bytes())?, None)?;
     set_locks::switch(true)?;
     let had_group_xids = shmem::lock_state().mode().has_group_xids();
     set_locks::update()?;

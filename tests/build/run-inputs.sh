@@ -96,3 +96,14 @@ ready_when_online() {
 		[ "$(cat "$work/log" "$homes/b/log" | grep -c NOTICE)" -le 2 ] && boot a && has_ended b
 }
 step "the service and pgr wait are ready only when the member is online" ready_when_online
+
+# What is left when a machine fails between the first database and the others.
+resumed() {
+	crash d && attempt d bash -ec 'rm -rf data; . ../trusting
+		pg_ctl -D data -l first.log -o "-c replication_gcs=egcs:listen=10.0.0.4:7501" start; createdb -U postgres app
+		psql -U postgres -c "ALTER DATABASE postgres START REPLICATION IN GROUP half"
+		pg_ctl -D data stop; touch data/pgr.forming' || return 1
+	member() { on "$1" pgr run -D data --advertise 10.0.0.4:7501 --group half --form; }
+	boot d && says d 'member 1 of group half is online' && gives 3 ask d 'SELECT count(*) FROM pg_stat_replication_databases'
+}
+step "a group whose forming was cut short gets all databases at the next start" resumed

@@ -3,6 +3,8 @@
 
 use local_group::group::query_one;
 use local_group::server::wait_for;
+use pgr_core::gcs::egcs::tls::Trust;
+use pgr_core::runtime::join::Guest;
 use postgres::error::SqlState;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -119,6 +121,37 @@ fn start_waits_for_all_that_it_does_not_capture() {
     group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
     group.execute(2, "INSERT INTO t (id, late) VALUES (1, 1)");
     assert_eq!(group.assert_identical(), 5);
+}
+
+#[test]
+fn the_first_member_is_not_online_and_gives_no_copy_until_it_has_added_all_databases() {
+    let group = ordinary("founding", "");
+    let server = &group.servers[0];
+    let mut writer = server.connect("postgres").expect("a session");
+    writer
+        .batch_execute("BEGIN; CREATE TABLE late ()")
+        .expect("a table");
+    let (mut starter, state) = (group.client(1), || group.state(1).state);
+    let start = std::thread::spawn(move || starter.batch_execute(START));
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND wait_event = 'virtualxid'";
+    group.await_own(server, waits, 1);
+
+    let secret = std::fs::read_to_string(group.dir.join("secret")).expect("the secret");
+    let byte = |at: usize| u8::from_str_radix(&secret[2 * at..][..2], 16).expect("hexadecimal");
+    let trust = Trust::of_secrets(vec![std::array::from_fn(byte)]).expect("a certificate");
+    let ask = || {
+        let mut guest = Guest::visit(&trust, &group.group_address(server)).expect("a member");
+        guest
+            .describe(&mut |_| true)
+            .map_or_else(|why| why.to_string(), |group| group.name)
+    };
+    assert_eq!(
+        [state(), ask()],
+        ["joining", "it still adds its databases to the group"]
+    );
+    writer.batch_execute("COMMIT").expect("commit");
+    start.join().expect("the session").expect(START);
+    assert_eq!([state(), ask()], ["online", "app"]);
 }
 
 #[test]

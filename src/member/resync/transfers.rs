@@ -3,6 +3,7 @@
 use super::socket::ToProcess;
 use crate::pg::background::Background;
 use crate::pg::{backend, elog, shmem, sys};
+use crate::process::founding;
 use bytes::Bytes;
 use pgr_core::coordinator::transfer::{Frame, Receiving, Sending};
 use pgr_core::datadir::group_file::State;
@@ -66,6 +67,7 @@ impl Taking {
 /// What this server tells a guest, if it can give a copy.
 fn state() -> Result<State, String> {
     match shmem::group().state() {
+        _ if founding::is_under_way() => Err("it still adds its databases to the group".into()),
         GroupState::Online => Ok(State {
             group: shmem::group().id(),
             name: shmem::group().group_name.get(),

@@ -108,7 +108,10 @@ impl Machine {
             || matches!(network, Some(Network::Tcp { seeds, .. }) if !seeds.is_empty());
         let server = Server::start(options, &self.watch, &self.target, Purpose::Clients)?;
         if forms {
-            self.form(&server)?;
+            self.form(&server, &options.group)?;
+        } else if options.may_form && data.has(FORMING) && group_file::exists(&data.path) {
+            // The last attempt may have ended before the group had all databases.
+            self.form(&server, &server.until(wait::online)?.group)?;
         }
         if group_file::exists(&data.path) {
             data.unmark(FORMING)?;
@@ -118,8 +121,8 @@ impl Machine {
         Ok(server)
     }
 
-    fn form(&self, server: &Server) -> Result<()> {
-        let (step, group) = ("forming the group", identifier(&self.options.group));
+    fn form(&self, server: &Server, name: &str) -> Result<()> {
+        let (step, group) = ("forming the group", identifier(name));
         let statement = format!("ALTER SYSTEM START REPLICATION IN GROUP {group}");
         let mut session = server.session()?;
         self.data.mark(FORMING)?;
