@@ -3,7 +3,7 @@
 use crate::commands::accepting::provider;
 use crate::commands::stat;
 use crate::pg::guard::boundary;
-use crate::pg::sys;
+use crate::pg::{configuration, sys};
 use crate::utility::defaults;
 
 #[unsafe(no_mangle)]
@@ -67,4 +67,9 @@ unsafe extern "C" fn pg_stat_get_replication_round_trips(
 #[unsafe(no_mangle)]
 extern "C" fn pg_stat_get_replication_loan_uses(_call: sys::FunctionCallInfo) -> sys::Datum {
     boundary(|| Ok(stat::loan_uses() as sys::Datum))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pg_replication_check_ssl(_call: sys::FunctionCallInfo) -> sys::Datum {
+    boundary(|| configuration::can_load_tls().map(sys::Datum::from))
 }

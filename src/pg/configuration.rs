@@ -142,6 +142,15 @@ pub fn reload_session() {
     unsafe { sys::pgr_shim_reload_session() };
 }
 
+/// Whether a reload can set up TLS with the present settings and files. The cause of a failure is
+/// logged. It fails for a role that may not read all settings.
+pub fn can_load_tls() -> Result<bool> {
+    // SAFETY: a live local.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_can_load_tls(out, e)
+    })
+}
+
 /// The parameters of this server's next start, given this content of the group's file.
 pub struct NextStart<'a>(pub &'a [u8]);
 

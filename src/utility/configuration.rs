@@ -46,6 +46,9 @@ pub fn alter(name: Option<&CStr>, value: Option<&CStr>) -> Result<()> {
     };
     let (file, new) = (change.clone().result(Path::new(shmem::DATA_DIR))).map_err(unreadable)?;
     check_validators(file, &new)?;
+    if file == File::Settings {
+        check_tls_stays(&new)?;
+    }
     if let Change::Set { name, .. } = &change {
         start_checks::check(&c_string(name)?, &pg::NextStart(&new))?;
     }
@@ -139,6 +142,27 @@ fn check_validators(file: File, new: &[u8]) -> Result<()> {
         return Err(PgError::new("22023", message).hint(
             "Set that parameter FOR GROUP before such rules, and change it only without them.",
         ));
+    }
+    Ok(())
+}
+
+/// Without TLS, the clients of a rule with `hostssl` would be locked out of every member.
+fn check_tls_stays(settings: &[u8]) -> Result<()> {
+    let old = |file: File| file.read(Path::new(shmem::DATA_DIR)).map_err(unreadable);
+    let has_tls = |settings: &[u8]| pg::NextStart(settings).number(c"ssl").map(|on| on == 1);
+    let needs_tls = String::from_utf8_lossy(&old(File::Hba)?)
+        .lines()
+        .any(|line| {
+            line.split_whitespace()
+                .next()
+                .map(|kind| kind.trim_matches('"'))
+                == Some("hostssl")
+        });
+    if needs_tls && has_tls(&old(File::Settings)?)? && !has_tls(settings)? {
+        return Err(
+            PgError::new("22023", "the group's rules with \"hostssl\" need \"ssl\"")
+                .hint("Change these rules first."),
+        );
     }
     Ok(())
 }

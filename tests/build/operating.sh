@@ -77,6 +77,20 @@ broken() {
 step "a broken one is named, and no backup has the operator's key" logged broken
 
 is_sound() { attempt "$1" pgr status -D data; }
+status_says() { { on a pgr status -D data 2>&1 || true; } | grep -E "$1" >>"$work/log"; }
+step "pgr status on another machine names it, too" at_last status_says "can't read the certificate again"
+logged issue second
+unloadable() {
+	mv "${data_of[b]}"/server.{key,away} && status_says 'would not start again: .* for TLS' &&
+		mv "${data_of[b]}"/server.{away,key}
+}
+step "it tells that a member could not load TLS again" unloadable
+needs_tls() {
+	logged ask a "ALTER SYSTEM SET pg_hba = 'hostssl all,replication all all scram-sha-256' FOR GROUP" &&
+		refused 'rules with "hostssl" need' on a pgr config set ssl off -D data &&
+		logged ask a 'ALTER SYSTEM RESET pg_hba FOR GROUP'
+}
+step "TLS can't be turned off while the group's rules need it" needs_tls
 compared() { : >"$work/log" && is_sound a && ! grep -E 'note:' "$work/log"; }
 for name in a b c; do echo 'host all guest all reject' >>"${data_of[$name]}/pg_hba.conf"; done
 step "pgr status finds all members alike" at_last compared
@@ -166,10 +180,16 @@ restarts_behind() {
 		on d pgr restart --pending --grace 3 'host=localhost,a,b port=5433,5432,5432 user=postgres' &&
 		[ "$(started c)" != "$before" ] && gives online state c && at_last session -c SELECT
 }
+unplug() { ip -n "$net" link set port2 down && unplugged=$SECONDS; }
 ends_sessions() {
-	! outlasts ip -n "$net" link set port2 down &&
+	! outlasts unplug && noticed=$((SECONDS - unplugged)) &&
 		grep 'connection to server was lost' "$work/session" &&
 		ip -n "$net" link set port2 up && is_whole && at_last session -c SELECT
+}
+# With `timeout check`, a check connects for `inter` at most. The first one may have connected already.
+longest_notice() {
+	value() { grep -oP "^[^#]*\b$1 \K[0-9]+(?=s?( |$))" "$homes/haproxy.cfg"; }
+	echo $(($(value 'timeout check') + $(value fall) * 2 * $(value inter)))
 }
 if command -v haproxy >/dev/null; then
 	at_exit=('crash d' "${at_exit[@]}")
@@ -178,6 +198,8 @@ if command -v haproxy >/dev/null; then
 	step "a drain through it ends when the command is interrupted" logged interrupted
 	step "pgr restart works through it" logged restarts_behind
 	step "it ends the sessions of a machine without power" logged ends_sessions
+	echo "# the session has ended after $noticed s"
+	step "its settings bound that time by 15 s" test "$(longest_notice)" -le 15
 	crash d
 else
 	skip "the balancer" "it needs haproxy"

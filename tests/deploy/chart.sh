@@ -189,6 +189,19 @@ step "clients get the operator's certificate" attempt d psql -c SELECT \
 annotation() { field pod/db-0 ".metadata.annotations.prometheus\\.io/$1"; }
 step "metrics are where the annotations say" gives 200 \
 	http_status a "$(annotation port)$(annotation path)"
+has_secrets() { [ "$(cat "${data_of[$2]}/pg_group.secret")" = "${1/,/$'\n'}" ]; } # list, machine
+# A running server may remove a file under the hands of chown.
+refresh() { pod "$1" "statefulset/$release" || true; }
+rotated() {
+	local old new list
+	old=$(field secret/db .data.secret | base64 -d) new=$(openssl rand -hex 32)
+	for list in "$old,$new" "$new,$old" "$new"; do
+		control kubectl patch secret db -p "{\"stringData\": {\"secret\": \"${list/,/\\n}\"}}" &&
+			each refresh a b c && each "at_last has_secrets $list" a b c || return 1
+	done
+	is_whole
+}
+step "a changed Secret takes effect in the running pods" logged rotated
 go_through_all
 
 # One surplus member runs, and one is lost.

@@ -10,6 +10,7 @@ import re
 import shlex
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 
@@ -27,6 +28,19 @@ def files(volume: dict) -> dict[str, bytes]:
     return {}
 
 
+def project(folder: Path, contents: dict[str, bytes]) -> None:
+    """Replaces all files at once, by a new target for the link `..data`."""
+    version = Path(tempfile.mkdtemp(prefix="..", dir=folder))
+    version.chmod(0o755)
+    for name, content in contents.items():
+        (version / name).write_bytes(content)
+        (version / name).chmod(0o440)
+        if not (folder / name).is_symlink():
+            (folder / name).symlink_to(f"..data/{name}")
+    (folder / "..next").symlink_to(version.name)
+    (folder / "..next").replace(folder / "..data")
+
+
 def expanded(text: str) -> str:
     def value(found: re.Match) -> str:
         return environment.get(found[1], found[0]) if found[1] else "$"
@@ -40,9 +54,9 @@ volumes = {volume["name"]: volume for volume in pod["volumes"]}
 for mount in container["volumeMounts"]:
     folder = root / mount["mountPath"].lstrip("/")
     folder.mkdir(parents=True, exist_ok=True)
-    for name, content in files(volumes.get(mount["name"], {})).items():
-        (folder / name).write_bytes(content)
-        (folder / name).chmod(0o440)
+    if content := files(volumes.get(mount["name"], {})):
+        assert "subPath" not in mount, "a kubelet never updates such a mount"
+        project(folder, content)
 
 environment: dict[str, str] = {}
 for source in container.get("envFrom", []):

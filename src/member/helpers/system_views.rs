@@ -124,7 +124,13 @@ struct Function {
     since: Release,
 }
 
-const FUNCTIONS: [Function; 12] = [
+const FUNCTIONS: [Function; 13] = [
+    Function {
+        name: "pg_replication_check_ssl",
+        arguments: "",
+        rest: "RETURNS bool STRICT VOLATILE PARALLEL RESTRICTED",
+        since: Release::V0_5,
+    },
     Function {
         name: "pg_stat_get_replication_loan_uses",
         arguments: "",

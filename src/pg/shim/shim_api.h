@@ -1054,6 +1054,7 @@ typedef struct PgrNextValue
 
 extern int	pgr_shim_next_setting(const char *name, const char *of_group, size_t length,
 								  PgrNextValue *out, ErrorData **edata);
+extern int	pgr_shim_can_load_tls(bool *out, ErrorData **edata);
 extern bool pgr_shim_tls_accepts(const char *name, const char *value);
 extern int	pgr_shim_nth_library(const char *value, int nth, const char **out, ErrorData **edata);
 extern bool pgr_shim_is_rules_file(const char *filename, bool is_hba);

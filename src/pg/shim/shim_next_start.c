@@ -11,6 +11,11 @@
 #include <openssl/ssl.h>
 #endif
 
+#include "catalog/pg_authid.h"
+#include "libpq/libpq.h"
+#include "miscadmin.h"
+#include "postmaster/postmaster.h"
+#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/conffiles.h"
 #include "utils/guc_tables.h"
@@ -109,4 +114,26 @@ pgr_shim_tls_accepts(const char *name, const char *value)
 	ERR_clear_error();
 #endif
 	return accepts;
+}
+
+/*
+ * This replaces the SSL context of this process only, and its connection keeps a
+ * reference to the former one.  A key with a passphrase is not tried, because
+ * that would run a command.
+ */
+static bool
+can_load_tls(void)
+{
+	if (!has_privs_of_role(GetUserId(), ROLE_PG_READ_ALL_SETTINGS))
+		ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				errmsg("permission denied to check the SSL configuration"),
+				errdetail("Only roles with privileges of the \"%s\" role may check it.",
+						  "pg_read_all_settings"));
+	return !EnableSSL || ssl_passphrase_command[0] != '\0' || secure_initialize(false) == 0;
+}
+
+int
+pgr_shim_can_load_tls(bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = can_load_tls());
 }

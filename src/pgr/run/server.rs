@@ -171,6 +171,7 @@ impl Server {
             return None;
         }
         Disk::note(&self.data);
+        self.watch.note_refusals();
         if self.data.join(RESTART).exists() && !self.is_restarting.replace(true) {
             say("restarting the server, as pgr restart has asked");
             self.child.send(prepare_stop(&self.target));

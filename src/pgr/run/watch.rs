@@ -7,6 +7,7 @@ use super::log::say;
 use super::options::Options;
 use super::secret::{self, Source};
 use super::tls;
+use crate::target::REFUSED;
 use local_group::Result;
 use pgr_core::gcs::egcs::secret::Secret;
 use pgr_core::gcs::options::DEFAULT_SECRET;
@@ -32,6 +33,10 @@ impl<T: Clone + PartialEq> Watched<T> {
             seen: None,
             trouble: None,
         }
+    }
+
+    fn refused(&self) -> Option<&'static str> {
+        self.trouble.as_ref().map(|_| self.what)
     }
 
     /// Takes a value that two readings in a row have found, and offers it to `copy`. Returns
@@ -136,6 +141,21 @@ impl Watch {
                     Ok(data.join(DEFAULT_SECRET).exists() && secret::store(data, secrets)?)
                 })
             })
+    }
+
+    /// Tells `pgr status` which files the last reading could not take. The log says so, too, so a
+    /// note that can't be written is no error.
+    pub fn note_refusals(&self) {
+        let Files { data, secret, tls } = &*self.files();
+        let secret = secret.iter().filter_map(|(_, watched)| watched.refused());
+        let tls = tls.iter().filter_map(|(_, watched)| watched.refused());
+        let (file, note) = (
+            data.join(REFUSED),
+            Vec::from_iter(secret.chain(tls)).join(" and "),
+        );
+        if std::fs::read_to_string(&file).unwrap_or_default() != note {
+            let _ = std::fs::write(file, note);
+        }
     }
 
     /// Puts the files into force now, when the user says that they are complete. It reads them

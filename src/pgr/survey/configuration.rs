@@ -13,6 +13,9 @@ const SETTINGS: &str = "SELECT name, reset_val, unit, category, vartype = 'strin
 const MAY_READ_FILES: &str = "SELECT bool_and(has_function_privilege(f, 'EXECUTE'))
     FROM unnest('{pg_show_all_file_settings(),pg_hba_file_rules(),pg_ident_file_mappings()}'::text[]) f";
 
+const MAY_CHECK_TLS: &str = "SELECT to_regproc('pg_replication_check_ssl') IS NOT NULL
+    AND pg_has_role('pg_read_all_settings', 'USAGE')";
+
 /// The lines that a reload would not apply. A removed line has no name, but its error has it.
 const NOT_APPLIED: &str = r#"SELECT lower(coalesce(name, substring(error FROM '^[^"]*"([^"]*)"'))), sourcefile, sourceline
     FROM pg_show_all_file_settings() WHERE error IS NOT NULL ORDER BY seqno"#;
@@ -160,6 +163,15 @@ impl Configuration {
             if !row.is_true(7) && not_applied.as_ref().is_none_or(is_in) {
                 found.pending_restart.push(name.into());
             }
+        }
+        if server.query_one(MAY_CHECK_TLS)?.is_true(0)
+            && !server
+                .query_one("SELECT pg_replication_check_ssl()")?
+                .is_true(0)
+        {
+            found
+                .errors
+                .push("the settings or files for TLS, which its log names".into());
         }
         let Some(not_applied) = not_applied else {
             return Ok(found);

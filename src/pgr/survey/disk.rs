@@ -15,7 +15,8 @@ use std::time::Duration;
 const NOTE: &str = "pgsql_tmp.disk";
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 
-const MAY_READ_NOTE: &str = "SELECT has_function_privilege('pg_read_file(text, bool)', 'EXECUTE')
+pub(super) const MAY_READ_NOTE: &str =
+    "SELECT has_function_privilege('pg_read_file(text, bool)', 'EXECUTE')
     AND has_function_privilege('pg_stat_file(text, bool)', 'EXECUTE')";
 
 /// A row only if the client's end of the connection is on the server's machine.
