@@ -2,10 +2,13 @@
 //! group of one can add them. So meanwhile the member gives no copy, and does not call itself
 //! online.
 
+use super::databases;
 use crate::pg::guard::{Result, boundary_nofail};
 use crate::pg::{shmem, sys, transaction};
+use pgr_core::datadir::group_file::FORMING;
 use std::cell::Cell;
 use std::ffi::c_int;
+use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 
 thread_local! {
@@ -40,8 +43,9 @@ fn replace(old: u32, new: u32) {
     let _ = (shmem::server().founder_pid).compare_exchange(old, new, SeqCst, SeqCst);
 }
 
-/// Whether any session runs that statement.
+/// Whether any session runs that statement, or `pgr run` is going to repeat it.
 #[must_use]
 pub fn is_under_way() -> bool {
     shmem::server().founder_pid.load(SeqCst) != 0
+        || !databases::is_whole_server() && Path::new(shmem::DATA_DIR).join(FORMING).exists()
 }

@@ -33,8 +33,9 @@ pub(super) fn check(name: &CStr, next: &NextStart) -> Result<()> {
         {
             "too many server processes configured".into()
         }
-        "max_locks_per_transaction" | "max_pred_locks_per_transaction"
-            if number(name)? * processes(next)? * LOCK_BYTES_MIN > memory_bytes() =>
+        "max_connections" | "max_worker_processes" | "max_wal_senders" | "autovacuum_worker_slots"
+        | "max_prepared_transactions" | "max_locks_per_transaction" | "max_pred_locks_per_transaction"
+            if locks(next)?.saturating_mul(LOCK_BYTES_MIN) > memory_bytes() =>
         {
             format!("\"{shown}\" needs more than the memory of this machine")
         }
@@ -69,6 +70,13 @@ fn processes(next: &NextStart) -> Result<i64> {
         c"autovacuum_worker_slots",
     ];
     kinds.into_iter().map(|name| next.number(name)).sum()
+}
+
+/// Places in the shared tables of locks and of predicate locks.
+fn locks(next: &NextStart) -> Result<i64> {
+    let each = next.number(c"max_locks_per_transaction")?
+        + next.number(c"max_pred_locks_per_transaction")?;
+    Ok(each * (processes(next)? + next.number(c"max_prepared_transactions")?))
 }
 
 fn exists(file: &CStr) -> bool {

@@ -77,8 +77,8 @@ broken() {
 step "a broken one is named, and no backup has the operator's key" logged broken
 
 is_sound() { attempt "$1" pgr status -D data; }
-status_says() { { on a pgr status -D data 2>&1 || true; } | grep -E "$1" >>"$work/log"; }
-step "pgr status on another machine names it, too" at_last status_says "can't read the certificate again"
+status_says() { refused "$1" on a pgr status -D data; }
+step "pgr status on another machine names it, too" at_last status_says 'error in the certificate of pgr run'
 logged issue second
 unloadable() {
 	mv "${data_of[b]}"/server.{key,away} && status_says 'would not start again: .* for TLS' &&

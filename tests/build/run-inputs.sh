@@ -102,7 +102,8 @@ resumed() {
 	crash d && attempt d bash -ec 'rm -rf data; . ../trusting
 		pg_ctl -D data -l first.log -o "-c replication_gcs=egcs:listen=10.0.0.4:7501" start; createdb -U postgres app
 		psql -U postgres -c "ALTER DATABASE postgres START REPLICATION IN GROUP half"
-		pg_ctl -D data stop; touch data/pgr.forming' || return 1
+		pgr wait -D data; touch data/pgr.forming' && refused 'the member is joining' on d pgr wait -D data --timeout 0 &&
+		attempt d pg_ctl -D data stop || return 1
 	member() { on "$1" pgr run -D data --advertise 10.0.0.4:7501 --group half --form; }
 	boot d && says d 'member 1 of group half is online' && gives 3 ask d 'SELECT count(*) FROM pg_stat_replication_databases'
 }

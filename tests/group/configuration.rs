@@ -152,6 +152,10 @@ fn wrong_changes_reach_nobody(group: &TestGroup) {
         ("SET reserved_connections = 800", ""),
         ("RESET max_connections", "22023"),
         ("RESET ALL", ""),
+        ("SET max_locks_per_transaction = 100000", ""),
+        ("SET max_connections = 200000", "22023"),
+        ("SET max_prepared_transactions = 200000", "22023"),
+        ("RESET ALL", ""),
     ] {
         let said = outcome(admin.batch_execute(&format!("ALTER SYSTEM {change} FOR GROUP")));
         assert_eq!(said.split(' ').next(), Some(error), "{change}: {said}");

@@ -7,16 +7,13 @@ use crate::new_member::{during, empty, is_free};
 use crate::target::{JOINING, UNFINISHED};
 use local_group::{Account, Result};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
-use pgr_core::datadir::group_file;
+use pgr_core::datadir::group_file::{self, FORMING};
 use pgr_core::gcs::options::DEFAULT_SECRET;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// A file in data that is about to begin a group. A group log there is only what a broken START
-/// REPLICATION has left.
-pub const FORMING: &str = "pgr.forming";
 /// Where initdb or a restore works. They accept no folder that has a mark in it.
 pub const STAGE: &str = "pgr.initdb";
 /// The argument of a server that is not for clients.

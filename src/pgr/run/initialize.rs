@@ -1,7 +1,7 @@
 //! Fills an empty data directory, by the variables of PostgreSQL's official image.
 
 use super::children::run;
-use super::data::{Data, FORMING, STAGE};
+use super::data::{Data, STAGE};
 use super::log::say;
 use super::options::Options;
 use super::server::{Purpose, Server};
@@ -15,6 +15,7 @@ use crate::target::{JOINING, Target, UNFINISHED};
 use local_group::Result;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::unistd::{User, geteuid};
+use pgr_core::datadir::group_file::FORMING;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

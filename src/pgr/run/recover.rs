@@ -6,7 +6,7 @@
 
 use super::backup::{Plan, Restore, Source};
 use super::children::is_stopping;
-use super::data::{Data, FORMING, STAGE};
+use super::data::{Data, STAGE};
 use super::initialize::{admit_account, finish};
 use super::log::say;
 use super::options::Options;
@@ -17,12 +17,16 @@ use crate::new_member::during;
 use crate::target::Target;
 use local_group::libpq::{self, Connection};
 use local_group::{Result, indexes};
+use pgr_core::datadir::group_file::FORMING;
 use pgr_core::datadir::{auto_conf, configuration};
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-const EVERYWHERE: &str = "\nlisten_addresses = '*'\n";
+/// As on the other peers. The addresses of another machine could keep the server from starting.
+const EVERYWHERE: &[u8] = b"listen_addresses = '*'\n";
+/// Without these settings, the server could fall back on the `trust` rules of initdb.
+const RULES: [&str; 2] = ["hba_file", "ident_file"];
 /// With these settings, the restored server would use the files of the original.
 const PLACES: [&str; 2] = ["data_directory", "external_pid_file"];
 
@@ -84,14 +88,22 @@ impl Recovery<'_> {
 
 /// The backup may be that of any member. The rules of access may need its files for TLS.
 fn forget_other_machine(data: &Path) -> std::io::Result<()> {
-    // Like the other peers, it listens everywhere unless its command says otherwise.
-    for (file, added) in [("postgresql.conf", EVERYWHERE), (auto_conf::NAME, "")] {
+    for file in ["postgresql.conf", auto_conf::NAME] {
         let mut content = match std::fs::read(data.join(file)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             read => read?,
         };
         for name in auto_conf::names(&content) {
-            if configuration::is_own(&name, "") && !name.contains("ssl_")
+            if name == "listen_addresses" {
+                content = [&auto_conf::without(&name, &content), EVERYWHERE].concat();
+                say(
+                    "the restored server listens on all addresses, unless its command has -- -h ADDRESS",
+                );
+            } else if RULES.contains(&&*name) {
+                say(&format!(
+                    "warning: {name} in {file} stays that of the backup's machine; -- -c {name}=FILE names another"
+                ));
+            } else if configuration::is_own(&name, "") && !name.contains("ssl_")
                 || PLACES.contains(&&*name)
             {
                 content = auto_conf::without(&name, &content);
@@ -107,7 +119,7 @@ fn forget_other_machine(data: &Path) -> std::io::Result<()> {
                 ));
             }
         }
-        std::fs::write(data.join(file), [&content, added.as_bytes()].concat())?;
+        std::fs::write(data.join(file), content)?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::backup::{self, Current};
 use super::children;
-use super::data::{Content, Data, FORMING};
+use super::data::{Content, Data};
 use super::founding::{self, Way};
 use super::initialize::Recipe;
 use super::log::{notify, say};
@@ -20,6 +20,7 @@ use crate::target::{Answer, JOINING, RESTART, Target};
 use crate::{drain, health, wait};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
+use pgr_core::datadir::group_file::FORMING;
 use pgr_core::datadir::left_group::Left;
 use pgr_core::datadir::{auto_conf, group_file};
 use pgr_core::gcs::options::{self as gcs, DEFAULT_SECRET, Network};
@@ -111,7 +112,11 @@ impl Machine {
             self.form(&server, &options.group)?;
         } else if options.may_form && data.has(FORMING) && group_file::exists(&data.path) {
             // The last attempt may have ended before the group had all databases.
-            self.form(&server, &server.until(wait::online)?.group)?;
+            let has_recovered = |session: &mut Connection| match Report::ask(session)? {
+                report if report.state == "joining" => Ok(report),
+                _ => wait::online(session),
+            };
+            self.form(&server, &server.until(has_recovered)?.group)?;
         }
         if group_file::exists(&data.path) {
             data.unmark(FORMING)?;

@@ -23,6 +23,8 @@ struct Watched<T> {
     seen: Option<T>,
     /// Why the value could not be read or copied. The log has each reason once.
     trouble: Option<String>,
+    /// Whether a reading after the first has succeeded. None does if only root may read the file.
+    is_followed: bool,
 }
 
 impl<T: Clone + PartialEq> Watched<T> {
@@ -32,17 +34,19 @@ impl<T: Clone + PartialEq> Watched<T> {
             value,
             seen: None,
             trouble: None,
+            is_followed: false,
         }
     }
 
     fn refused(&self) -> Option<&'static str> {
-        self.trouble.as_ref().map(|_| self.what)
+        (self.is_followed && self.seen.is_none()).then_some(self.what)
     }
 
     /// Takes a value that two readings in a row have found, and offers it to `copy`. Returns
     /// whether that has changed the server's copy.
     fn refresh(&mut self, read: Result<T>, copy: impl Fn(&T) -> Result<bool>) -> bool {
         let before = std::mem::replace(&mut self.seen, read.as_ref().ok().cloned());
+        self.is_followed |= read.is_ok();
         let copied = read.and_then(|value| {
             if before.as_ref() == Some(&value) {
                 self.value = value;
@@ -174,6 +178,8 @@ mod tests {
     #[test]
     fn a_value_counts_when_two_readings_in_a_row_have_found_it() {
         let mut watched = Watched::new("the value", "old");
+        watched.refresh(Err(wrong("it", "only for root")), |_| Ok(false));
+        assert_eq!(watched.refused(), None);
         for (read, in_force) in [
             (Some("ha"), "old"),
             (Some("half"), "old"),
@@ -185,6 +191,7 @@ mod tests {
         ] {
             watched.refresh(read.ok_or_else(|| wrong("it", "gone")), |_| Ok(false));
             assert_eq!(watched.value, in_force);
+            assert_eq!(watched.refused().is_some(), read.is_none());
         }
     }
 }

@@ -1,5 +1,7 @@
 //! A server's settings and rules of access, and which of them members must have in common.
 
+use super::disk::MAY_READ_NOTE;
+use crate::target::{REFUSED, SUPERVISED};
 use local_group::libpq::{Connection, Result, Row};
 use pgr_core::datadir::configuration::is_own;
 use std::collections::BTreeMap;
@@ -173,6 +175,7 @@ impl Configuration {
                 .errors
                 .push("the settings or files for TLS, which its log names".into());
         }
+        found.errors.extend(refused_files(server)?);
         let Some(not_applied) = not_applied else {
             return Ok(found);
         };
@@ -216,6 +219,18 @@ impl Configuration {
     pub fn rules_checksum(&self) -> Option<u32> {
         (self.rules.as_ref()).map(|rules| checksum(rules.hba.iter().chain(&rules.ident)))
     }
+}
+
+/// What `pgr run` can't take from the user's files. That is fatal only at its next start.
+fn refused_files(server: &mut Connection) -> Result<Option<String>> {
+    if !server.query_one(MAY_READ_NOTE)?.is_true(0) {
+        return Ok(None);
+    }
+    let row = server.query_opt(&format!(
+        "SELECT note FROM pg_read_file('{REFUSED}', true) note
+         WHERE note <> '' AND current_setting('{SUPERVISED}', true) = 'on'"
+    ))?;
+    Ok(row.map(|row| format!("{} of pgr run, which its log names", row.text(0))))
 }
 
 fn checksum<'a>(texts: impl Iterator<Item = &'a String>) -> u32 {

@@ -2,9 +2,9 @@
 
 use super::backups::Backups;
 use super::configuration::Configuration;
-use super::disk::{Disk, MAY_READ_NOTE};
+use super::disk::Disk;
 use crate::report::Report;
-use crate::target::{Answer, REFUSED, SUPERVISED};
+use crate::target::Answer;
 use local_group::libpq::{Connection, Result};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -32,8 +32,6 @@ pub struct Facts {
     pub is_witness: bool,
     /// The result of a login over TCP, if the facts came another way and that was tried.
     pub login: Option<Answer<()>>,
-    /// What `pgr run` can't take from the user's files, such as "the certificate".
-    pub refused: Option<String>,
     pub archiving: Archiving,
     pub backups: Backups,
     pub disk: Option<Disk>,
@@ -117,7 +115,6 @@ impl Facts {
             configuration: Configuration::ask(server)?,
             is_witness,
             login: None,
-            refused: refused(server)?,
             archiving: match (row.is_true(2), row.is_true(3)) {
                 (false, _) => Archiving::Off,
                 (true, false) => Archiving::On,
@@ -130,17 +127,6 @@ impl Facts {
             unready_slots,
         })
     }
-}
-
-fn refused(server: &mut Connection) -> Result<Option<String>> {
-    if !server.query_one(MAY_READ_NOTE)?.is_true(0) {
-        return Ok(None);
-    }
-    let row = server.query_opt(&format!(
-        "SELECT note FROM pg_read_file('{REFUSED}', true) note
-         WHERE note <> '' AND current_setting('{SUPERVISED}', true) = 'on'"
-    ))?;
-    Ok(row.map(|row| row.text(0).into()))
 }
 
 fn clock(server: &mut Connection) -> Result<Clock> {

@@ -103,11 +103,6 @@ impl Findings {
                 configuration.pending_restart.join(", ")
             ));
         }
-        if let Some(what) = &facts.refused {
-            notes.push(format!(
-                "can't read {what} again, and goes on with what it had; its log says why"
-            ));
-        }
         if facts.archiving == Archiving::Failing {
             problems.push("fails to archive its WAL".into());
         }

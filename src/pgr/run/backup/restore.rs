@@ -167,24 +167,39 @@ pub fn is_restored(plan: &Plan, source: &Source, name: &str, group: &State) -> R
     if is_source || group.name == name {
         return Ok(!is_source);
     }
-    Ok(plan.schedule.is_some() && is_successor(&plan.repository.stanzas()?, name, group.group.0))
+    let is_renamed = plan.schedule.is_some()
+        && is_successor(
+            &plan.repository.stanzas()?,
+            &source.name,
+            name,
+            group.group.0,
+        );
+    if is_renamed {
+        say(&format!(
+            "warning: nothing is restored, because group {} has followed the restored group {name}",
+            group.name
+        ));
+    }
+    Ok(is_renamed)
 }
 
-/// Whether the group with this id can be that of `name`, renamed after a lost majority: its
-/// archives begin when the backups under that name have ended.
-fn is_successor(all: &[Stanza], name: &str, id: u64) -> bool {
-    let former = all
-        .iter()
-        .filter(|stanza| stanza.name.group == spelled(name));
+/// Whether the group with this id can be that of `name`, renamed after a lost majority. Its
+/// archives begin when the backups under that name have ended, which began after those of `source`.
+/// The source's may have been removed since.
+fn is_successor(all: &[Stanza], source: &str, name: &str, id: u64) -> bool {
+    let is_former = |stanza: &Name| stanza.group == spelled(name);
+    let begun = |is_wanted: &dyn Fn(&Name) -> bool| {
+        let wanted = all.iter().filter(|stanza| is_wanted(&stanza.name));
+        wanted.map(|stanza| stanza.name.created).min()
+    };
+    let former = all.iter().filter(|stanza| is_former(&stanza.name));
     let ended = former
         .flat_map(|stanza| &stanza.backups)
         .map(|backup| backup.stop)
         .max();
-    let own = all.iter().filter(|stanza| stanza.name.group_id == id);
-    let begun = own.map(|stanza| stanza.name.created).min();
-    ended
-        .zip(begun)
-        .is_some_and(|(ended, begun)| ended <= begun)
+    begun(&|stanza| is_meant(stanza, source)) < begun(&is_former)
+        && ended.is_some()
+        && ended <= begun(&|stanza| stanza.group_id == id)
 }
 
 /// Each stanza's last backup before the goal, from the newest.
@@ -307,9 +322,10 @@ mod tests {
             stanza("restored-000000000000000b-m1-20", &[(21, 0), (30, 9)]),
             stanza("renamed-000000000000000c-m1-40", &[]),
         ];
-        let found = [0xa, 0xc, 0xd].map(|id| is_successor(&all, "restored", id));
+        let found = [0xa, 0xc, 0xd].map(|id| is_successor(&all, "live", "restored", id));
         assert_eq!(found, [false, true, false]);
-        assert!(!is_successor(&all, "unused", 0xc));
+        assert!(!is_successor(&all, "live", "unused", 0xc));
+        assert!(!is_successor(&all, "restored", "live", 0xc));
     }
 
     #[test]
