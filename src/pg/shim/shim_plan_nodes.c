@@ -302,6 +302,7 @@ may_vary(PlanState *state, void *unused)
 		case T_FunctionScanState:
 		case T_HashJoinState:
 		case T_HashState:
+		case T_IncrementalSortState:
 		case T_IndexOnlyScanState:
 		case T_IndexScanState:
 		case T_MaterialState:

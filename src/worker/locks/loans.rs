@@ -30,8 +30,12 @@ pub(super) fn before_request(request: &Ahead) {
     let sequences = request.draws.iter().map(|draw| (draw.sequence, true));
     let serials = request.draws.iter().filter_map(|d| Some(d.key?.space));
     let tables = serials.chain(request.locks.iter().map(|lock| lock.key.space));
+    // SKIP LOCKED offers many more rows than it takes.
+    let locks = request
+        .choice
+        .map_or(request.locks.len(), |choice| choice.limit as usize);
     before_trip(
-        values.max(request.locks.len()),
+        values.max(locks),
         sequences.chain(tables.map(|table| (table, false))),
     );
 }

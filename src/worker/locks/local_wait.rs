@@ -1,7 +1,7 @@
 //! A wait in PostgreSQL's lock manager can close a cycle that leads through other members.
 
 use super::session::{self, TAKES_PART};
-use super::{ask, prefetch};
+use super::{ask, prefetch, rows};
 use crate::pg::guard::Result;
 use crate::pg::{backend, group_locks, shmem, sys, victim};
 use crate::process::channel;
@@ -51,7 +51,11 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     };
     if let Some(Answer::Deadlock { member, pid }) = ask::answer(number) {
         backend::lock_error_cleanup();
-        return Err(ask::deadlock(Mode::of_lock(mode), Some(*tag), member, pid));
+        let error = ask::deadlock(Mode::of_lock(mode), Some(*tag), member, pid);
+        return Err(match u32::from(tag.locktag_type) {
+            sys::LOCKTAG_TRANSACTION | sys::LOCKTAG_TUPLE => rows::explain_order(error),
+            _ => error,
+        });
     }
     if now >= next {
         session::send(number, Question::Search {});

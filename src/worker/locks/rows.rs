@@ -103,7 +103,7 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
 }
 
 /// Tells the victim of a deadlock if its member's order of rows may be the cause.
-fn explain_order(error: PgError) -> PgError {
+pub(super) fn explain_order(error: PgError) -> PgError {
     let detail = match &error {
         PgError::Raised(raised) if raised.sqlstate == "40P01" => raised.detail.clone(),
         _ => None,
@@ -334,7 +334,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
         } else {
             // The heap has changed, so what was tried stays.
             with(|s| s.transaction.tried = None);
-            acquire(&locks, WaitPolicy::Wait {}, true)?;
+            acquire(&locks, WaitPolicy::Wait {}, true).map_err(explain_order)?;
             prepared::before_keys(&locks)?;
         }
     }

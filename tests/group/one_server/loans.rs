@@ -51,6 +51,7 @@ fn functions_and_triggers_take_a_few_round_trips_for_many_rows() {
         CREATE TABLE metrics (id bigserial, day int4, PRIMARY KEY (id, day)) PARTITION BY LIST (day);
         CREATE TABLE metrics0 PARTITION OF metrics FOR VALUES IN (0);
         CREATE TABLE metrics1 PARTITION OF metrics FOR VALUES IN (1);
+        CREATE TABLE queue (id int4 PRIMARY KEY); INSERT INTO queue SELECT generate_series(1, 500);
         CREATE TABLE kv (k int4 PRIMARY KEY);";
     let group = with_home("loans-jobs", &format!("{TABLES} {more}"));
     let defaults = ["(DEFAULT, 1)"; 200].join(", ");
@@ -64,6 +65,8 @@ fn functions_and_triggers_take_a_few_round_trips_for_many_rows() {
         "INSERT INTO people (email) SELECT '$n-' || g FROM generate_series(1, 200) g",
         "INSERT INTO metrics (day) SELECT g % 2 FROM generate_series(1, 200) g",
         "MERGE INTO kv USING generate_series($n000, $n199) g ON k = g WHEN NOT MATCHED THEN INSERT VALUES (g)",
+        "DO $$BEGIN FOR i IN 1..100 LOOP
+            DELETE FROM queue WHERE id = (SELECT id FROM queue LIMIT 1 FOR UPDATE SKIP LOCKED); END LOOP; END$$",
     ];
     let mut client = group.client(AWAY);
     // The first run finds its sequences empty. On a slow machine, a loan may end by its age.
