@@ -133,7 +133,7 @@ fn the_first_member_is_not_online_and_gives_no_copy_until_it_has_added_all_datab
         .expect("a table");
     let (mut starter, state) = (group.client(1), || group.state(1).state);
     let start = std::thread::spawn(move || starter.batch_execute(START));
-    let waits = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND wait_event = 'virtualxid'";
+    let waits = "SELECT count(*) FROM pg_stat_get_replication_group(), pg_locks WHERE locktype = 'virtualxid' AND NOT granted";
     group.await_own(server, waits, 1);
 
     let secret = std::fs::read_to_string(group.dir.join("secret")).expect("the secret");
