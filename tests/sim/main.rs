@@ -234,7 +234,7 @@ fn replay() {
     }
     for kind in KINDS {
         let hash = |seed| World::new(seed, kind, Plant::None, false).run().hash;
-        for seed in 1..20 {
+        for seed in 1..=u64::from(6 * support::scale()) {
             assert_eq!(hash(seed), hash(seed), "seed {seed} is not one history");
         }
     }
@@ -354,7 +354,9 @@ fn plants_in_locks_are_caught() {
         let shows = |seed: &u64| {
             run(*seed, Kind::GroupLocks, plant).is_err_and(|why| why.contains(symptom))
         };
-        let seed = quietly(|| (1..=600).find(shows));
+        // The rarest bugs have shown with the seeds in the middle, so a search seldom goes further.
+        let mut seeds = (1..=25).chain([37, 49, 122, 174]).chain(26..=600);
+        let seed = quietly(|| seeds.find(shows));
         println!(
             "{plant:?}: seed {}",
             seed.unwrap_or_else(|| panic!("{plant:?} is not caught"))
