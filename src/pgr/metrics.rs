@@ -170,7 +170,7 @@ fn of_facts(member_id: u16, facts: &Facts) -> String {
         ("release", Some(1.0), "The release of Postgres-R that the member runs."),
         ("settings_checksum", Some(configuration.settings_checksum().into()), "A checksum of the settings that members must have in common."),
         ("rules_checksum", configuration.rules_checksum().map(f64::from), "A checksum of pg_hba.conf and pg_ident.conf."),
-        ("configuration_errors", count(configuration.errors.len()).filter(|_| configuration.rules.is_some() || !configuration.errors.is_empty()), "Lines of the configuration that would make a start fail."),
+        ("configuration_errors", count(configuration.errors.len() + usize::from(configuration.refused.is_some())).filter(|_| configuration.rules.is_some() || !configuration.errors.is_empty()), "Lines of the configuration that would make a start fail."),
         ("pending_restart_settings", count(configuration.pending_restart.len()), "Settings that a restart would change."),
         ("archiving", flag(facts.archiving != Archiving::Off), "Whether archive_mode is on."),
         ("archiving_fails", flag(facts.archiving == Archiving::Failing), "Whether archiving fails, or lacks a command."),

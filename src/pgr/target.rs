@@ -15,7 +15,8 @@ pub const UNFINISHED: &str = "pgr.unfinished";
 pub const JOINING: &str = "pgr.joining";
 /// One by which `pgr restart` asks `pgr run` to restart its server.
 pub const RESTART: &str = "pgr.restart";
-/// One in which `pgr run` names the files of the user that it can't take. Backups leave it out.
+/// One in which `pgr run` names the files of the user that are wrong, and in a second line all
+/// whose changes it can't take. Backups leave it out.
 pub const REFUSED: &str = "pgsql_tmp.refused";
 /// A setting that is on in a server whose `pgr run` looks for that file.
 pub const SUPERVISED: &str = "pgr.supervised";

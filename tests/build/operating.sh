@@ -79,6 +79,7 @@ step "a broken one is named, and no backup has the operator's key" logged broken
 is_sound() { attempt "$1" pgr status -D data; }
 status_says() { refused "$1" on a pgr status -D data; }
 step "pgr status on another machine names it, too" at_last status_says 'error in the certificate of pgr run'
+step "pgr restart does not need that file" gives 'members restarted: 0' on a pgr restart -D data --pending
 logged issue second
 unloadable() {
 	mv "${data_of[b]}"/server.{key,away} && status_says 'would not start again: .* for TLS' &&

@@ -38,6 +38,10 @@ impl<T: Clone + PartialEq> Watched<T> {
         }
     }
 
+    fn stale(&self) -> Option<&'static str> {
+        self.trouble.as_ref().map(|_| self.what)
+    }
+
     fn refused(&self) -> Option<&'static str> {
         (self.is_followed && self.seen.is_none()).then_some(self.what)
     }
@@ -151,12 +155,22 @@ impl Watch {
     /// note that can't be written is no error.
     pub fn note_refusals(&self) {
         let Files { data, secret, tls } = &*self.files();
-        let secret = secret.iter().filter_map(|(_, watched)| watched.refused());
-        let tls = tls.iter().filter_map(|(_, watched)| watched.refused());
-        let (file, note) = (
-            data.join(REFUSED),
-            Vec::from_iter(secret.chain(tls)).join(" and "),
+        let (secret, tls) = (
+            secret.as_ref().map(|it| &it.1),
+            tls.as_ref().map(|it| &it.1),
         );
+        let lines = [
+            [
+                secret.and_then(Watched::refused),
+                tls.and_then(Watched::refused),
+            ],
+            [
+                secret.and_then(Watched::stale),
+                tls.and_then(Watched::stale),
+            ],
+        ];
+        let lines = lines.map(|names| Vec::from_iter(names.into_iter().flatten()).join(" and "));
+        let (file, note) = (data.join(REFUSED), lines.join("\n").trim_end().to_owned());
         if std::fs::read_to_string(&file).unwrap_or_default() != note {
             let _ = std::fs::write(file, note);
         }
@@ -179,7 +193,10 @@ mod tests {
     fn a_value_counts_when_two_readings_in_a_row_have_found_it() {
         let mut watched = Watched::new("the value", "old");
         watched.refresh(Err(wrong("it", "only for root")), |_| Ok(false));
-        assert_eq!(watched.refused(), None);
+        assert_eq!(
+            (watched.refused(), watched.stale()),
+            (None, Some("the value"))
+        );
         for (read, in_force) in [
             (Some("ha"), "old"),
             (Some("half"), "old"),

@@ -136,6 +136,10 @@ pub struct Configuration {
     pub rules: Option<Rules>,
     /// Places in the files that would make the next start fail.
     pub errors: Vec<String>,
+    /// What would make the next start of `pgr run` itself fail, such as "the certificate".
+    pub refused: Option<String>,
+    /// What `pgr run` can't bring up to date, for this or any other reason.
+    pub stale: Option<String>,
 }
 
 impl Configuration {
@@ -175,7 +179,7 @@ impl Configuration {
                 .errors
                 .push("the settings or files for TLS, which its log names".into());
         }
-        found.errors.extend(refused_files(server)?);
+        [found.refused, found.stale] = refused_files(server)?;
         let Some(not_applied) = not_applied else {
             return Ok(found);
         };
@@ -221,16 +225,21 @@ impl Configuration {
     }
 }
 
-/// What `pgr run` can't take from the user's files. That is fatal only at its next start.
-fn refused_files(server: &mut Connection) -> Result<Option<String>> {
+fn refused_files(server: &mut Connection) -> Result<[Option<String>; 2]> {
     if !server.query_one(MAY_READ_NOTE)?.is_true(0) {
-        return Ok(None);
+        return Ok([None, None]);
     }
     let row = server.query_opt(&format!(
-        "SELECT note FROM pg_read_file('{REFUSED}', true) note
-         WHERE note <> '' AND current_setting('{SUPERVISED}', true) = 'on'"
+        "SELECT pg_read_file('{REFUSED}', true) WHERE current_setting('{SUPERVISED}', true) = 'on'"
     ))?;
-    Ok(row.map(|row| format!("{} of pgr run, which its log names", row.text(0))))
+    let line = |nth| {
+        row.as_ref()?
+            .get(0)?
+            .lines()
+            .nth(nth)
+            .filter(|line| !line.is_empty())
+    };
+    Ok([0, 1].map(|nth| line(nth).map(Into::into)))
 }
 
 fn checksum<'a>(texts: impl Iterator<Item = &'a String>) -> u32 {

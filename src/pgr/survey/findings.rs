@@ -97,6 +97,13 @@ impl Findings {
                 "would not start again: there is an error in {place}"
             ));
         }
+        if let Some(what) = &configuration.refused {
+            problems.push(format!(
+                "would not start again: there is an error in {what} of pgr run, which its log names"
+            ));
+        } else if let Some(what) = &configuration.stale {
+            notes.push(format!("takes no changes of {what}; its log says why"));
+        }
         if !configuration.pending_restart.is_empty() {
             notes.push(format!(
                 "needs a restart for {}",

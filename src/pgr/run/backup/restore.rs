@@ -185,7 +185,6 @@ pub fn is_restored(plan: &Plan, source: &Source, name: &str, group: &State) -> R
 
 /// Whether the group with this id can be that of `name`, renamed after a lost majority. Its
 /// archives begin when the backups under that name have ended, which began after those of `source`.
-/// The source's may have been removed since.
 fn is_successor(all: &[Stanza], source: &str, name: &str, id: u64) -> bool {
     let is_former = |stanza: &Name| stanza.group == spelled(name);
     let begun = |is_wanted: &dyn Fn(&Name) -> bool| {
@@ -197,7 +196,7 @@ fn is_successor(all: &[Stanza], source: &str, name: &str, id: u64) -> bool {
         .flat_map(|stanza| &stanza.backups)
         .map(|backup| backup.stop)
         .max();
-    begun(&|stanza| is_meant(stanza, source)) < begun(&is_former)
+    begun(&|stanza| is_meant(stanza, source)).is_some_and(|first| Some(first) < begun(&is_former))
         && ended.is_some()
         && ended <= begun(&|stanza| stanza.group_id == id)
 }
@@ -325,6 +324,7 @@ mod tests {
         let found = [0xa, 0xc, 0xd].map(|id| is_successor(&all, "live", "restored", id));
         assert_eq!(found, [false, true, false]);
         assert!(!is_successor(&all, "live", "unused", 0xc));
+        assert!(!is_successor(&all, "misspelled", "restored", 0xc));
         assert!(!is_successor(&all, "restored", "live", 0xc));
     }
 
