@@ -39,6 +39,23 @@ thread_local! {
     static STUCK: Cell<Option<(Gid, Instant)>> = const { Cell::new(None) };
     /// Those transactions, as long as the wait lasts.
     static BLOCKERS: RefCell<Vec<Blocker>> = const { RefCell::new(Vec::new()) };
+    /// Whether this process is one of the coordinator's helpers. It is set before the process
+    /// connects, which reads catalogs.
+    pub(super) static APPLIES: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this process is a helper, and only LOCK TABLE on a catalog is in its way. It then takes
+/// its lock all the same. `worker/locks/catalogs.rs` says why.
+#[must_use]
+pub fn passes(lock: &group_locks::Contended, mode: i32) -> bool {
+    extern "C" fn only_locks(process: i32) -> bool {
+        let slot = shmem::shared().slots().get(process as usize);
+        slot.is_some_and(|slot| slot.only_locks_catalogs.load(Ordering::SeqCst) != 0)
+    }
+    APPLIES.get()
+        && Mode::of_lock(mode).is_weak()
+        && group_locks::is_of_catalog(&lock.tag())
+        && lock.meets_only(mode, only_locks)
 }
 
 /// Tells the holders of a lock to abort if they have to give way. Sets a timer to repeat this

@@ -40,6 +40,7 @@ pub fn main(number: u32) -> Result<()> {
     let Some(database) = choose_database(number, wanted)? else {
         return Ok(());
     };
+    super::blocked::APPLIES.set(true);
     backend::start_helper(database)?;
     channel::attach(true);
     slot().streams.store(0, Ordering::SeqCst);

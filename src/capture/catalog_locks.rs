@@ -65,6 +65,12 @@ pub(super) fn is_shared(rel: Handle, relation: &Relation, place: Place) -> Resul
     )
 }
 
+/// Whether only the locks of the objects to which a row belongs guard it.
+#[must_use]
+pub fn is_part(row: &Row) -> bool {
+    row.object().is_none() || PARTS.contains(&row.catalog())
+}
+
 /// Whether a row of this relation may need a lock now.
 #[must_use]
 pub fn may_need(oid: u32) -> bool {

@@ -124,6 +124,8 @@ rules! {
     trusts_locks_of_schema_changes: EDITION_0_5;
     /// Singletons run on the member with the oldest read lease, and not on the leader.
     has_senior_singletons: EDITION_0_5, has_group_locks;
+    /// LOCK TABLE on a system catalog keeps out the writers of all members, and no helper.
+    locks_catalogs: EDITION_0_5, has_group_locks;
     /// A session that keeps asking for locks or values borrows their tables and sequences.
     lends_tables: EDITION_0_5, has_group_locks;
     /// A member reports its locks to a new home in several frames, so it may have more than fit

@@ -1,17 +1,18 @@
 //! Locks that span the group, as called by the lock manager, the heap and the functions for
 //! sessions.
 
+use crate::apply::blocked;
 use crate::capture::row_locks::Use;
 use crate::commands::lock_waits;
 use crate::member::cancels;
-use crate::pg::group_locks::Place;
+use crate::pg::group_locks::{Contended, Place};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
 use crate::worker::ahead;
 use crate::worker::locks::rows::{self, Policy};
-use crate::worker::locks::{loans, objects};
+use crate::worker::locks::{catalogs, loans, objects};
 use std::ffi::{c_char, c_int};
 
 /// The session has asked for a lock that the group may have to know of.
@@ -39,6 +40,18 @@ extern "C" fn pgr_do_lock(
     dont_wait: bool,
 ) -> bool {
     boundary(|| objects::before_lock(tag, mode, is_session, !dont_wait))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_lock_statement(begins: bool) {
+    boundary_nofail(|| catalogs::lock_statement(begins));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_passes_lock(lock: *mut sys::LOCK, mode: c_int) -> bool {
+    // SAFETY: the lock manager holds the partition of the lock during this call.
+    let lock = unsafe { Contended::from_raw(lock) };
+    boundary_nofail(|| blocked::passes(&lock, mode))
 }
 
 #[unsafe(no_mangle)]

@@ -3,6 +3,7 @@
 use super::guard::{self, Result};
 use super::relation::{Handle, Tuple};
 use super::{shmem, sys};
+use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::key::{COMMIT_GATE, Key, Space, object};
 use pgr_core::locks::table::Table;
 use std::ffi::{CStr, c_int};
@@ -44,16 +45,18 @@ pub fn key_of(tag: &sys::LOCKTAG, database: u32) -> Key {
 #[must_use]
 pub fn has_key(tag: &sys::LOCKTAG, database: u32) -> bool {
     let is_advisory = u32::from(tag.locktag_type) == sys::LOCKTAG_ADVISORY;
-    let catalog =
-        (u32::from(tag.locktag_type) == sys::LOCKTAG_OBJECT).then_some(tag.locktag_field2);
-    tag.locktag_field1 == database_of(catalog, database)
+    let object = (!is_advisory).then(|| key_of(tag, 0).id);
+    tag.locktag_field1 == database_of(object, database)
         && (!is_advisory || Space(tag.locktag_field4.into(), 0).is_advisory())
 }
 
-/// The database in the tag of an object of this catalog. Roles and databases have none.
-fn database_of(catalog: Option<u32>, database: u32) -> u32 {
-    match catalog {
-        Some(sys::AuthIdRelationId | sys::AuthMemRelationId | sys::DatabaseRelationId) => 0,
+/// The database in the tag of an object. Roles, databases and shared catalogs have none.
+fn database_of(object: Option<u64>, database: u32) -> u32 {
+    // SAFETY: compares the OID with constants.
+    let is_shared = |oid| oid < FIRST_NORMAL_OID && unsafe { sys::IsSharedRelation(oid) };
+    match object.map(|id| ((id >> 32) as u32, id as u32)) {
+        Some((sys::AuthIdRelationId | sys::AuthMemRelationId | sys::DatabaseRelationId, _)) => 0,
+        Some((sys::RelationRelationId, oid)) if is_shared(oid) => 0,
         _ => database,
     }
 }
@@ -80,8 +83,9 @@ pub fn tag_of(key: Key, database: u32) -> Option<sys::LOCKTAG> {
     } else {
         sys::DEFAULT_LOCKMETHOD
     };
+    let is_object = matches!(kind, sys::LOCKTAG_OBJECT | sys::LOCKTAG_RELATION);
     Some(sys::LOCKTAG {
-        locktag_field1: database_of((kind == sys::LOCKTAG_OBJECT).then_some(first), database),
+        locktag_field1: database_of(is_object.then_some(key.id), database),
         locktag_field2: fields.0,
         locktag_field3: fields.1,
         locktag_field4: fields.2,
@@ -117,6 +121,43 @@ pub fn wait_event(key: Key) -> u32 {
 pub fn is_held(tag: &sys::LOCKTAG, mode: c_int) -> bool {
     // SAFETY: looks into a table of this process.
     unsafe { sys::LockHeldByMe(tag, mode, false) }
+}
+
+/// Whether a tag is that of a system catalog, or of its index.
+#[must_use]
+pub fn is_of_catalog(tag: &sys::LOCKTAG) -> bool {
+    u32::from(tag.locktag_type) == sys::LOCKTAG_RELATION && tag.locktag_field2 < FIRST_NORMAL_OID
+}
+
+/// A lock of the lock manager that is not free, while this process holds its partition.
+pub struct Contended(*mut sys::LOCK);
+
+impl Contended {
+    /// # Safety
+    /// The caller holds the partition of this lock as long as the result lives.
+    pub unsafe fn from_raw(lock: *mut sys::LOCK) -> Contended {
+        Contended(lock)
+    }
+
+    /// What it locks.
+    #[must_use]
+    pub fn tag(&self) -> sys::LOCKTAG {
+        // SAFETY: see `from_raw`.
+        unsafe { (*self.0).tag }
+    }
+
+    /// Whether a chosen process holds or awaits it, while no other holds it against this mode.
+    /// `is_chosen` gets the numbers of PGPROCs, also those of prepared transactions.
+    pub fn meets_only(&self, mode: c_int, is_chosen: extern "C" fn(c_int) -> bool) -> bool {
+        // SAFETY: see `from_raw`.
+        unsafe { sys::pgr_shim_meets_only(self.0, mode, Some(is_chosen)) }
+    }
+}
+
+/// Waits for the end of the transactions that now hold a lock against this mode.
+pub fn await_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
+    // SAFETY: a tag of the lock manager, in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_await_lockers(tag, mode, e) })
 }
 
 /// A row, as the heap is told of it.

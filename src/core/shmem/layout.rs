@@ -115,6 +115,9 @@ pub struct ProcSlot {
     pub maintenance: AtomicU32,
     /// Its [`Part`](crate::shmem::part::Part). Written by the process, before `pid`.
     pub part: AtomicU32,
+    /// 1 while its transaction has strong locks on catalogs, and all are those of LOCK TABLE.
+    /// Written by the process.
+    pub only_locks_catalogs: AtomicU32,
     /// 1 while a helper applies a transaction that has no place in the order yet.
     pub streams: AtomicU32,
     /// Answer to the process's request for sequence values. Under the lock of `Sessions::ranges`.

@@ -772,6 +772,8 @@ extern uint64 pgr_shim_hash_integer(int64 value, uint64 seed);
 extern void pgr_shim_lock_table_lock(void);
 extern void pgr_shim_lock_table_unlock(void);
 extern int	pgr_shim_keep_lock(Oid catalog, Oid object, LOCKMODE mode, ErrorData **edata);
+extern bool pgr_shim_meets_only(LOCK *lock, LOCKMODE mode, bool (*is_chosen) (int process));
+extern int	pgr_shim_await_lockers(const LOCKTAG *tag, LOCKMODE mode, ErrorData **edata);
 extern int	pgr_shim_class_row(Oid relation, ItemPointerData *out, ErrorData **edata);
 extern bool pgr_shim_is_own_row(HeapTuple tuple);
 extern int	pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid,

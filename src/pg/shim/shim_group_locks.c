@@ -87,6 +87,35 @@ pgr_do_rechecks_entry(Relation index, const bool *isnull)
 	return !form->indimmediate;
 }
 
+/*
+ * Does a chosen process hold or await this lock, while no other holds it against
+ * this mode?  The caller holds the lock's partition.
+ */
+bool
+pgr_shim_meets_only(LOCK *lock, LOCKMODE mode, bool (*is_chosen) (int process))
+{
+	LOCKMASK	conflicts = GetLocksMethodTable(lock)->conflictTab[mode];
+	bool		found = false;
+	dlist_iter	iter;
+
+	dlist_foreach(iter, &lock->procLocks)
+	{
+		PROCLOCK   *other = dlist_container(PROCLOCK, lockLink, iter.cur);
+
+		if (is_chosen(GetNumberFromPGProc(other->tag.myProc)))
+			found = true;
+		else if (other->holdMask & conflicts)
+			return false;
+	}
+	return found;
+}
+
+int
+pgr_shim_await_lockers(const LOCKTAG *tag, LOCKMODE mode, ErrorData **edata)
+{
+	PGR_GUARD(edata, WaitForLockers(*tag, mode, false));
+}
+
 static void
 keep_lock(Oid catalog, Oid object, LOCKMODE mode)
 {

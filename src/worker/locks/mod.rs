@@ -6,6 +6,7 @@
 
 mod advisory;
 pub mod ask;
+pub mod catalogs;
 pub mod commit;
 mod deferrable;
 pub mod loans;
@@ -85,6 +86,7 @@ pub fn deferrable_keys() -> Vec<Key> {
 
 /// Releases everything, because the process exits.
 pub fn leave() {
+    slot().only_locks_catalogs.store(0, Ordering::SeqCst);
     if TAKES_PART.replace(Some(false)) != Some(true) {
         slot().pid.store(0, Ordering::SeqCst);
         return;

@@ -6,7 +6,7 @@ use super::ask::{self, Outcome};
 use super::session::{
     Asker, Cover, FENCING_TOKEN_WAIT, await_fencing_token, begin, check_alone, takes_part, with,
 };
-use super::{prefetch, prepared};
+use super::{catalogs, prefetch, prepared};
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
@@ -63,6 +63,9 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
     } else {
         WaitPolicy::Try {}
     };
+    if group_locks::is_of_catalog(tag) {
+        return catalogs::before_lock(tag, lock, wait_policy);
+    }
     if let Some(part) = slot().part().filter(|part| *part != Part::Session) {
         return beside_sessions(part, tag, lock, wait_policy);
     }
@@ -130,7 +133,7 @@ pub fn meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> Result<bool> {
     )
 }
 
-fn is_maintenance() -> bool {
+pub(super) fn is_maintenance() -> bool {
     channel::in_maintenance() || transaction::in_vacuum()
 }
 
@@ -202,7 +205,16 @@ fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, wait_policy: WaitPolicy) -> R
 /// Returns false if one does, and `wait_policy` doesn't wait. Reads go on without the group if it
 /// can't be asked.
 pub(super) fn weak(lock: Lock, wait_policy: WaitPolicy, has_it: impl Fn() -> bool) -> Result<bool> {
-    let writes = lock.mode != Mode::AccessShare;
+    pass(lock, wait_policy, lock.mode != Mode::AccessShare, has_it)
+}
+
+/// Like [`weak`]. `writes` says that the transaction's changeset relies on the lock.
+pub(super) fn pass(
+    lock: Lock,
+    wait_policy: WaitPolicy,
+    writes: bool,
+    has_it: impl Fn() -> bool,
+) -> Result<bool> {
     loop {
         let fencing_token = match shmem::lock_state().fencing_token() {
             0 if writes => await_fencing_token()?.unwrap_or(0),
@@ -375,12 +387,15 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     if slot().backend_state.announced() == Some(lock.as_remote_lock()) {
         slot().backend_state.withdraw();
     }
-    if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
+    let mut may_flush = true;
+    if group_locks::is_of_catalog(tag) {
+        may_flush = catalogs::unlocked(tag, lock);
+    } else if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
         release(lock);
     }
     // `flush` may wait for an answer, and a certified transaction must not read its queue of
     // messages. It tells the group's lock manager of the release when it ends.
-    if channel::phase() == Phase::Open {
+    if may_flush && channel::phase() == Phase::Open {
         if !UNLOCKS_ALL.get() {
             ask::flush();
         }
@@ -406,8 +421,12 @@ fn outlasts_checks(lock: Lock) -> bool {
 }
 
 pub(super) fn is_in_lock_manager(Lock { key, mode }: Lock) -> bool {
-    group_locks::tag_of(key, backend::database())
-        .is_some_and(|tag| is_held(&tag, mode.lock_number()))
+    group_locks::tag_of(key, backend::database()).is_some_and(
+        |tag| match group_locks::is_of_catalog(&tag) {
+            true => catalogs::is_in_lock_manager(&tag, mode),
+            false => is_held(&tag, mode.lock_number()),
+        },
+    )
 }
 
 /// Called when the lock manager has released many locks, as at the end of a transaction.
@@ -415,6 +434,7 @@ pub fn unlocked_all() {
     if !takes_part() {
         return;
     }
+    slot().only_locks_catalogs.store(0, SeqCst);
     let held = with(|s| Vec::from_iter(s.objects.iter().copied()));
     (held.into_iter().filter(|lock| !is_in_lock_manager(*lock))).for_each(release);
     slot().backend_state.withdraw();
@@ -424,6 +444,7 @@ pub fn unlocked_all() {
 /// Called when a subtransaction was rolled back. If it had got the group's lock and was still
 /// waiting for the lock manager's, releases the group's.
 pub(super) fn subtransaction_aborted() {
+    catalogs::lock_statement(false);
     if let Some(lock) = with(|s| s.newest.take())
         .filter(|lock| !is_in_lock_manager(*lock) && !outlasts_checks(*lock))
     {
@@ -437,7 +458,8 @@ pub(super) fn subtransaction_aborted() {
 pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // Local work concerns no other member. The exception is that of a CONCURRENTLY statement, which
     // runs under a lock of the group.
-    let is_own = scope::current() == Scope::Local && !(can_ask() && with(|s| s.has_locks()));
+    let is_own = scope::current() == Scope::Local && !(can_ask() && with(|s| s.has_locks()))
+        || group_locks::is_of_catalog(tag);
     let Some(lock) = lock_of(tag, mode).filter(|_| shmem::lock_state().is_on() && !is_own) else {
         return Ok(());
     };

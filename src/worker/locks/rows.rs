@@ -63,25 +63,31 @@ fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
 
 /// Called before the heap marks an existing row. Returns false if it is to be skipped.
 pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
+    let wait_policy = if policy == Policy::Wait {
+        WaitPolicy::Wait {}
+    } else {
+        WaitPolicy::Try {}
+    };
     let Some(relation) = awaited(rel)? else {
         let (oid, is_strong) = (
             relation::oid(rel),
             matches!(usage, Use::Lock(mode) if mode != LockMode::KeyShare),
         );
         // Writers of catalogs lock a row as if they deleted it, and would wait for FOR KEY SHARE.
-        if is_strong && policy == Policy::Wait && is_catalog(oid) && waits_for_catalogs() {
-            lock_catalog_row(oid, place.tid, usage, true)?;
-        }
-        return Ok(true);
+        let is_busy = is_strong
+            && is_catalog(oid)
+            && waits_for_catalogs()
+            && !(lock_tables_of_row(rel, place.tid, policy)?
+                && lock_catalog_row(oid, place.tid, usage, wait_policy, true)?);
+        return if is_busy {
+            refuse(rel, policy)
+        } else {
+            Ok(true)
+        };
     };
     prefetch::before_row()?;
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
         return Ok(true);
-    };
-    let wait_policy = if policy == Policy::Wait {
-        WaitPolicy::Wait {}
-    } else {
-        WaitPolicy::Try {}
     };
     begin_try();
     if acquire(&locks, wait_policy, true)
@@ -92,6 +98,11 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         return Ok(true);
     }
     done(false);
+    refuse(rel, policy)
+}
+
+/// The outcome of [`before_old`] for a row that another member holds.
+fn refuse(rel: Handle, policy: Policy) -> Result<bool> {
     if policy == Policy::Fail {
         let name = relation::name(rel);
         return Err(PgError::new(
@@ -121,7 +132,7 @@ pub(super) fn explain_order(error: PgError) -> PgError {
 /// another member does that first, the heap finds the row changed, as on one server.
 pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
     if waits_for_catalogs() && (catalog_locks::may_need(oid) || may_set_hint(oid)) {
-        lock_catalog_row(oid, tid, Use::Delete, true)?;
+        lock_catalog_row(oid, tid, Use::Delete, WaitPolicy::Wait {}, true)?;
     } else if oid == sys::AttributeRelationId && waits_for_catalogs() {
         lock_table_of_column(tid)?;
     }
@@ -146,6 +157,24 @@ fn lock_table_of_column(tid: sys::ItemPointerData) -> Result<()> {
     table.filter(is_free).map_or(Ok(()), |table| {
         relation::lock(table, sys::ShareUpdateExclusiveLock as i32)
     })
+}
+
+/// Called before a query locks a row of a catalog. Those who change a part of a table, such as a
+/// column, lock only the table. Returns false if NOWAIT finds that taken. SKIP LOCKED goes on
+/// without it, because its holder may have locked no row.
+fn lock_tables_of_row(catalog: Handle, tid: sys::ItemPointerData, policy: Policy) -> Result<bool> {
+    let row = row_at(catalog, tid)?
+        .filter(|row| shmem::lock_state().mode().locks_catalogs() && catalog_locks::is_part(row));
+    let is_table = |o: &Object| o.class == sys::RelationRelationId && o.oid >= FIRST_NORMAL_OID;
+    let mode = sys::ShareUpdateExclusiveLock as i32;
+    for table in row.iter().flat_map(Row::owners).filter(is_table) {
+        if policy == Policy::Wait {
+            relation::lock(table.oid, mode)?;
+        } else if !locks::take_if_free(table.oid, mode)? && policy == Policy::Fail {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn row_at(catalog: Handle, tid: sys::ItemPointerData) -> Result<Option<Row>> {
@@ -192,6 +221,7 @@ fn lock_class_row(table: Handle, keeps: bool) -> Result<()> {
             sys::RelationRelationId,
             tid,
             Use::Lock(LockMode::Share),
+            WaitPolicy::Wait {},
             keeps,
         )?;
     }
@@ -202,9 +232,16 @@ fn waits_for_catalogs() -> bool {
     waits() && channel::phase() == Phase::Open
 }
 
-fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool) -> Result<()> {
+/// Returns false if the row is not free, and `wait_policy` doesn't wait.
+fn lock_catalog_row(
+    oid: u32,
+    tid: sys::ItemPointerData,
+    usage: Use,
+    wait_policy: WaitPolicy,
+    keeps: bool,
+) -> Result<bool> {
     let Some(rel) = relation::open_unlocked(oid)? else {
-        return Ok(());
+        return Ok(true);
     };
     let locks = row_locks::of_catalog_row(rel, tid, usage)?;
     // DROP DATABASE changes these rows only at its turn, where nobody may be in its way.
@@ -218,10 +255,9 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool
         })?;
     }
     relation::close(rel, 0)?;
-    if let Some(locks) = locks {
-        acquire(&locks, WaitPolicy::Wait {}, keeps)?;
-    }
-    Ok(())
+    locks.map_or(Ok(true), |locks| {
+        Ok(acquire(&locks, wait_policy, keeps)?.is_some())
+    })
 }
 
 /// Called before a row is inserted speculatively. Returns false if the session must look for a

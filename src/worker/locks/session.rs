@@ -1,7 +1,7 @@
 //! The locks that a session has from the group, and the fencing token under which it has them.
 
 use super::advisory::{self, end_if_lost};
-use super::deferrable;
+use super::{catalogs, deferrable};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::Query;
@@ -133,6 +133,7 @@ pub(super) struct Transaction {
     pub(super) deferrable: deferrable::Values,
     /// The advisory locks that it has asked for, and that end with it.
     pub(super) advisory: BTreeSet<Lock>,
+    pub(super) catalogs: catalogs::Uses,
 }
 
 impl Transaction {
@@ -150,6 +151,7 @@ impl Transaction {
             has_twins: false,
             deferrable: deferrable::Values::new(),
             advisory: BTreeSet::new(),
+            catalogs: catalogs::Uses::NONE,
         }
     }
 
@@ -317,6 +319,7 @@ pub fn check() -> Result<()> {
                 s.objects.clear();
                 s.transaction = Transaction {
                     cover: Cover::Broken,
+                    catalogs: s.transaction.catalogs,
                     ..Transaction::new()
                 };
             });

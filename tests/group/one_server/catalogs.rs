@@ -1,6 +1,6 @@
 //! Rows of catalogs, and pages of large objects.
 
-use super::{TABLE, Waiting, code, everywhere, run, session, three};
+use super::{TABLE, Waiting, code, everywhere, fails, number, run, session, three};
 
 const OBJECTS: &str = "CREATE ROLE a; CREATE ROLE b; SELECT lo_from_bytea(5000, 'abc');
     CREATE FUNCTION f() RETURNS int RETURN 0; ALTER ROLE b SET work_mem = 100;
@@ -187,5 +187,90 @@ fn changes_of_catalogs_that_pass_each_other_on_one_server_both_commit() {
     let waiting = super::Waiting::begin(&group, group.client(3), "ALTER TABLE t ADD later int4");
     super::run(&mut first, "COMMIT");
     waiting.ends_with("00000");
+    group.assert_identical();
+}
+
+#[test]
+fn a_locked_catalog_keeps_out_the_writers_of_all_members_and_no_commit() {
+    let group = super::whole("catalog-locks", 3, "", TABLE);
+    let cases = [
+        (
+            "pg_index IN SHARE MODE",
+            "CREATE TABLE $x (id int4 PRIMARY KEY)",
+        ),
+        ("pg_namespace", "CREATE SCHEMA $x"),
+        ("pg_class", "CREATE VIEW $x AS SELECT"),
+        (
+            "pg_largeobject_metadata IN EXCLUSIVE MODE",
+            "SELECT lo_create(0)",
+        ),
+    ];
+    for (n, (lock, change)) in cases.into_iter().enumerate() {
+        let change = |name| change.replace("$x", &format!("{name}{n}"));
+        let mut earlier = session(&group, 1, &format!("BEGIN; {}", change("earlier")));
+        let mut holder = session(&group, 2, &format!("BEGIN; LOCK {lock}"));
+        run(&mut earlier, "UPDATE t SET v = v + 1; COMMIT");
+        assert_eq!(number(&mut holder, "SELECT min(v) FROM t"), n as i64 + 1);
+        let later = Waiting::begin(&group, group.client(3), &change("later"));
+        run(&mut holder, &format!("{}; COMMIT", change("own")));
+        later.ends_with("00000");
+    }
+
+    let lock = "BEGIN; SAVEPOINT s; LOCK pg_namespace";
+    let (mut first, create) = (
+        session(&group, 2, lock),
+        "CREATE SCHEMA IF NOT EXISTS s; COMMIT",
+    );
+    fails(&mut group.client(3), &format!("{lock} NOWAIT"), "55P03");
+    let second = Waiting::begin(&group, group.client(3), &format!("{lock}; {create}"));
+    run(&mut first, "ROLLBACK TO s");
+    second.ends_with("00000");
+    run(&mut first, &format!("LOCK pg_namespace; {create}"));
+
+    // CREATE ROLE keeps its lock on a shared catalog until it commits.
+    run(&mut first, "BEGIN; CREATE ROLE one");
+    let holder = Waiting::begin(&group, group.client(3), "BEGIN; LOCK pg_roles");
+    run(&mut first, "COMMIT");
+    let mut holder = holder.ends_with("00000");
+    let later = Waiting::begin(
+        &group,
+        super::connect(&group, 1, "postgres"),
+        "CREATE ROLE two",
+    );
+    run(&mut holder, "DROP ROLE one; COMMIT");
+    later.ends_with("00000");
+
+    // This statement locks its catalog by itself.
+    let collation = |name| format!("CREATE COLLATION {name} (locale = 'C')");
+    run(&mut first, &format!("{lock}; {}", collation("one")));
+    run(&mut group.client(1), "CREATE TABLE meanwhile ()");
+    run(&mut first, "TABLE meanwhile");
+    let second = Waiting::begin(&group, group.client(3), &collation("two"));
+    run(&mut first, "COMMIT");
+    second.ends_with("00000");
+    group.assert_identical();
+}
+
+#[test]
+fn a_locked_row_of_a_catalog_keeps_out_the_writers_of_all_members() {
+    let group = three("catalog-row-locks", &format!("{TABLE} {OBJECTS}"));
+    for (row, change) in [
+        ("pg_proc WHERE proname = 'f'", "DROP FUNCTION f"),
+        (
+            "pg_attribute WHERE attrelid = 't'::regclass",
+            "ALTER TABLE t ALTER v DROP NOT NULL",
+        ),
+        (
+            "pg_index WHERE indrelid = 't'::regclass",
+            "ALTER TABLE t DROP CONSTRAINT t_pkey",
+        ),
+    ] {
+        let lock = format!("SELECT FROM {row} FOR UPDATE NOWAIT");
+        let mut holder = session(&group, 2, &format!("BEGIN; {lock}"));
+        fails(&mut group.client(3), &lock, "55P03");
+        let writer = Waiting::begin(&group, group.client(3), change);
+        run(&mut holder, "COMMIT");
+        writer.ends_with("00000");
+    }
     group.assert_identical();
 }

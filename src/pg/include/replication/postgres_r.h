@@ -859,14 +859,16 @@ extern void pgr_do_add_blockers(int pid, Datum **pids, int *count);
 extern void pgr_do_add_activity(FunctionCallInfo fcinfo, int pid);
 extern bool pgr_do_signal_member(int pid, bool terminates);
 extern bool pgr_do_meets_only_streams(const LOCKTAG *tag, LOCKMODE mode);
+extern void pgr_do_lock_statement(bool begins);
+extern bool pgr_do_passes_lock(LOCK *lock, LOCKMODE mode);
 extern bool pgr_do_forward_cancel(int pid, const uint8 *key, int length);
 
-/* Can sessions of other members take this lock, too? */
+/* May this lock concern other members?  That of a catalog's reader never does. */
 static inline bool
-pgr_is_shared_lock(const LOCKTAG *tag)
+pgr_is_shared_lock(const LOCKTAG *tag, LOCKMODE mode)
 {
 	if (tag->locktag_type == LOCKTAG_RELATION)
-		return tag->locktag_field2 >= FirstNormalObjectId;
+		return tag->locktag_field2 >= FirstNormalObjectId || mode != AccessShareLock;
 	return tag->locktag_type == LOCKTAG_ADVISORY || tag->locktag_type == LOCKTAG_OBJECT;
 }
 
@@ -898,7 +900,25 @@ pgr_lock(const LOCKTAG *tag, LOCKMODE mode, bool sessionLock, bool dontWait)
 		ItemPointerSet(&tid, tag->locktag_field3, tag->locktag_field4);
 		pgr_do_lock_catalog_row(DatabaseRelationId, &tid);
 	}
-	return !pgr_is_shared_lock(tag) || pgr_do_lock(tag, mode, sessionLock, dontWait);
+	return !pgr_is_shared_lock(tag, mode) || pgr_do_lock(tag, mode, sessionLock, dontWait);
+}
+
+/* Around the work of LOCK TABLE.  The second call is left out after an error. */
+static inline void
+pgr_lock_statement(bool begins)
+{
+	if (pgr_replicated())
+		pgr_do_lock_statement(begins);
+}
+
+/*
+ * May this process have a lock in spite of a conflict?  The caller holds the
+ * lock's partition.  Raises nothing.
+ */
+static inline bool
+pgr_passes_lock(LOCK *lock, LOCKMODE mode)
+{
+	return unlikely(pgr_is_helper) && pgr_do_passes_lock(lock, mode);
 }
 
 /* Another member may have a new value of a deferrable unique index, so all are checked again. */
@@ -925,7 +945,7 @@ pgr_check_unique(Relation table, Oid index, TupleTableSlot *slot)
 static inline void
 pgr_unlocked(const LOCKTAG *tag, LOCKMODE mode)
 {
-	if (unlikely(pgr_takes_locks) && pgr_is_shared_lock(tag))
+	if (unlikely(pgr_takes_locks) && pgr_is_shared_lock(tag, mode))
 		pgr_do_unlocked(tag, mode);
 }
 
@@ -952,7 +972,7 @@ pgr_unlocks_session(bool begins)
 static inline void
 pgr_wait_for_lockers(const LOCKTAG *tag, LOCKMODE mode)
 {
-	if (pgr_replicated() && pgr_is_shared_lock(tag))
+	if (pgr_replicated() && pgr_is_shared_lock(tag, mode))
 		pgr_do_wait_for_lockers(tag, mode);
 }
 
