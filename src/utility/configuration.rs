@@ -129,11 +129,10 @@ fn parameter(written: &CStr, value: Option<&CStr>) -> Result<Change> {
 /// A server can't load a rule for OAuth without a fitting validator, and then does not start. So
 /// such rules are checked against the group's value, which must then stay as it is.
 fn check_validators(file: File, new: &[u8]) -> Result<()> {
-    let old = |file: File| file.read(Path::new(shmem::DATA_DIR)).map_err(unreadable);
     let is_unfit = match file {
-        File::Hba => uses_oauth(new) && validators(&old(File::Settings)?).is_none(),
+        File::Hba => uses_oauth(new) && validators(&stored(File::Settings)?).is_none(),
         File::Settings => {
-            uses_oauth(&old(File::Hba)?) && validators(new) != validators(&old(file)?)
+            uses_oauth(&stored(File::Hba)?) && validators(new) != validators(&stored(file)?)
         }
         File::Ident => false,
     };
@@ -148,9 +147,8 @@ fn check_validators(file: File, new: &[u8]) -> Result<()> {
 
 /// Without TLS, the clients of a rule with `hostssl` would be locked out of every member.
 fn check_tls_stays(settings: &[u8]) -> Result<()> {
-    let old = |file: File| file.read(Path::new(shmem::DATA_DIR)).map_err(unreadable);
     let has_tls = |settings: &[u8]| pg::NextStart(settings).number(c"ssl").map(|on| on == 1);
-    let needs_tls = String::from_utf8_lossy(&old(File::Hba)?)
+    let needs_tls = String::from_utf8_lossy(&stored(File::Hba)?)
         .lines()
         .any(|line| {
             line.split_whitespace()
@@ -158,13 +156,17 @@ fn check_tls_stays(settings: &[u8]) -> Result<()> {
                 .map(|kind| kind.trim_matches('"'))
                 == Some("hostssl")
         });
-    if needs_tls && has_tls(&old(File::Settings)?)? && !has_tls(settings)? {
+    if needs_tls && has_tls(&stored(File::Settings)?)? && !has_tls(settings)? {
         return Err(
             PgError::new("22023", "the group's rules with \"hostssl\" need \"ssl\"")
                 .hint("Change these rules first."),
         );
     }
     Ok(())
+}
+
+fn stored(file: File) -> Result<Vec<u8>> {
+    file.read(Path::new(shmem::DATA_DIR)).map_err(unreadable)
 }
 
 fn unreadable(error: std::io::Error) -> PgError {

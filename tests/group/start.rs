@@ -5,6 +5,7 @@ use local_group::group::query_one;
 use local_group::server::wait_for;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::runtime::join::Guest;
+use pgr_core::runtime::secret;
 use postgres::error::SqlState;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -136,9 +137,8 @@ fn the_first_member_is_not_online_and_gives_no_copy_until_it_has_added_all_datab
     let waits = "SELECT count(*) FROM pg_stat_get_replication_group(), pg_locks WHERE locktype = 'virtualxid' AND NOT granted";
     group.await_own(server, waits, 1);
 
-    let secret = std::fs::read_to_string(group.dir.join("secret")).expect("the secret");
-    let byte = |at: usize| u8::from_str_radix(&secret[2 * at..][..2], 16).expect("hexadecimal");
-    let trust = Trust::of_secrets(vec![std::array::from_fn(byte)]).expect("a certificate");
+    let secrets = secret::load(&group.dir.join("secret")).expect("the secret");
+    let trust = Trust::of_secrets(secrets).expect("a certificate");
     let ask = || {
         let mut guest = Guest::visit(&trust, &group.group_address(server)).expect("a member");
         guest
