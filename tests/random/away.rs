@@ -14,8 +14,10 @@ pub fn is_write(sql: &str) -> bool {
 /// The writes of a run, and how many of them took a round trip for their locks.
 #[derive(Clone, Copy, Default)]
 pub struct Writes {
-    all: u64,
+    pub all: u64,
     with_trips: u64,
+    /// Whether any session has used a loan.
+    pub has_borrowed: bool,
 }
 
 impl Writes {
@@ -28,6 +30,7 @@ impl Writes {
     pub fn add(&mut self, other: Writes) {
         self.all += other.all;
         self.with_trips += other.with_trips;
+        self.has_borrowed |= other.has_borrowed;
     }
 
     /// The directive of a TAP line, or an error unless two writes of three took a round trip.
@@ -35,7 +38,9 @@ impl Writes {
     /// On the home none does. Elsewhere a write takes none if it has its locks already or needs
     /// none. And on an overloaded machine, the home may move for some seconds.
     pub fn check(self) -> Result<String, String> {
-        let Writes { all, with_trips } = self;
+        let Writes {
+            all, with_trips, ..
+        } = self;
         let summary = format!("{with_trips} of {all} writes took a round trip for their locks");
         if all < MIN_WRITES {
             Ok(format!("SKIP too few writes: {summary}"))

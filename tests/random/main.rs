@@ -20,6 +20,8 @@ use support::wanted;
 const COMMAND: &str = "cargo test --test random --";
 /// The member that has the lead and all locks, unless `PGR_ON_LEADER` is set.
 const HOME: usize = 1;
+/// A run with so many writes has some that borrow their tables.
+const WRITES_FOR_LOAN: u64 = 100;
 
 fn main() {
     let is_wanted = wanted::names();
@@ -88,6 +90,17 @@ impl Tap {
         self.failed += 1;
         println!("not ok {} - {name}", self.tests);
         comment(why);
+    }
+
+    /// Tests that a run was away from its locks, and that it has used loans unless it was short.
+    fn away_with_loans(&mut self, run: &str, writes: away::Writes) {
+        self.away(run, writes);
+        let name = format!("{run}, with loans");
+        if writes.has_borrowed {
+            self.pass(&name);
+        } else if writes.all >= WRITES_FOR_LOAN {
+            self.fail(&name, "no loan was used");
+        }
     }
 
     /// Tests that the writes of a run were away from their locks.

@@ -27,12 +27,14 @@ fn object_trips(client: &mut Client) -> Option<i64> {
     Some(row.ok()?.get(0))
 }
 
+/// The query for how often the sessions of one server have used a loan.
+pub const LOAN_USES: &str = "SELECT pg_stat_get_replication_loan_uses()";
+
 /// How often the sessions of these servers have used a loan since each last started.
 pub fn loan_uses(servers: &[Server]) -> i64 {
     let uses = |server| {
-        let sql = "SELECT pg_stat_get_replication_loan_uses()";
-        let row = watch(server, "postgres").and_then(|mut client| client.query_one(sql, &[]));
-        row.expect(sql).get::<_, i64>(0)
+        let row = watch(server, "postgres").and_then(|mut client| client.query_one(LOAN_USES, &[]));
+        row.expect(LOAN_USES).get::<_, i64>(0)
     };
     servers.iter().map(uses).sum()
 }

@@ -56,7 +56,7 @@ pub fn test(tap: &mut Tap) {
             Ok((summary, writes)) => {
                 tap.pass(&format!("concurrent, seed {seed} # {summary}"));
                 if away::is_on() {
-                    tap.away(&format!("concurrent, seed {seed}"), writes);
+                    tap.away_with_loans(&format!("concurrent, seed {seed}"), writes);
                 }
             }
             Err(_) => {
@@ -139,6 +139,7 @@ fn run(seed: u64, length: u64, rounds: &mut usize) -> (String, Writes) {
         }
         assert!(taken.count() > 0, "no sequence is only taken from");
     }
+    writes.has_borrowed = support::away::loan_uses(&group.servers) > 0;
     let values = taken.count();
     let summary = format!("{statements} statements, {rows} rows left, {values} values, {counts:?}");
     (summary, writes)

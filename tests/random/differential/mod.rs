@@ -76,7 +76,7 @@ pub fn test(tap: &mut Tap) {
         others += counts.failed + counts.refused.values().sum::<usize>();
     }
     if servers::is_away() {
-        tap.away("differential", writes);
+        tap.away_with_loans("differential", writes);
     }
     assert!(succeeded >= others, "most statements fail or are refused");
 }

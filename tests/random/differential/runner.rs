@@ -262,6 +262,10 @@ impl<'a> Run<'a> {
         if self.has_written {
             let after = self.members[origin].row_trips()?;
             self.counts.writes.count(trips_before, after);
+            let uses = self.members[origin]
+                .observer
+                .rows(support::away::LOAN_USES)?;
+            self.counts.writes.has_borrowed |= uses != ["0"];
         }
         self.members[origin].client.rows(CLEAN_UP)?;
         self.reference.client.rows(CLEAN_UP)?;

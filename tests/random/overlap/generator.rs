@@ -1,6 +1,6 @@
 //! Makes the script of a seed. Each has few objects and topics, so that its sessions meet.
 
-use super::script::{Action, Name, Place, Script, Step};
+use super::script::{Action, BORROWS, Name, Place, Script, Step};
 use super::site::{DATABASES, MEMBERS};
 use crate::away;
 use crate::members::session::Session;
@@ -28,7 +28,8 @@ pub fn generate(server: &Server, seed: u64, without: &[&str]) -> Script {
     let mut templates = section(include_str!("templates/tables.sql"), &mut rng);
     let rows = template::parse(include_str!("templates/rows.sql"));
     templates.extend(rows.into_iter().filter(|_| rng.per_mille(400)));
-    for _ in 0..rng.pick(&[0, 1, 1, 1, 2, 2]) {
+    let topics = rng.pick(&[0, 1, 1, 1, 2, 2]);
+    for _ in 0..topics {
         let topic = section(include_str!("templates/topics.sql"), &mut rng);
         if !templates.ends_with(&topic) {
             templates.extend(topic);
@@ -45,15 +46,21 @@ pub fn generate(server: &Server, seed: u64, without: &[&str]) -> Script {
         deck: Deck::new(templates),
         catalogs: Session::new(server, DATABASES[0]),
     };
-    let setup = Vec::from_iter(
+    let mut setup = Vec::from_iter(
         setup
             .iter()
             .map(|(_, t)| generator.fill(&t["setup: ".len()..])),
     );
     let is_shared = |sql: &String| sql.contains("ROLE") || sql.contains("DATABASE");
     let places = generator.places(!setup.iter().any(is_shared));
+    let steps = generator.interleaved(places.len());
+    // The inserts that bring a loan would change the order of the waits for table locks.
+    let locks_table = |sql: &str| sql.starts_with("ALTER") || sql.starts_with("LOCK");
+    if topics == 0 && !steps.iter().filter_map(Step::sql).any(locks_table) {
+        setup.push(BORROWS.to_owned());
+    }
     Script {
-        steps: generator.interleaved(places.len()),
+        steps,
         sessions: ('a'..).zip(places).collect(),
         setup,
     }

@@ -64,7 +64,7 @@ pub fn test(tap: &mut Tap) {
         }
     }
     if away::is_on() {
-        tap.away("overlap", test.judge.writes);
+        tap.away_with_loans("overlap", test.judge.writes);
     }
     for (kind, names) in &test.findings {
         comment(&format!("{kind} ({})", names.join(", ")));

@@ -3,7 +3,7 @@
 use super::differences::{self, Difference};
 use super::ending::Ending;
 use super::oracle::{Record, Turn};
-use super::script::{Action, Name, Place, Script};
+use super::script::{Action, BORROWS, Name, Place, Script, under_loan};
 use super::site::{DATABASES, MEMBERS, Site};
 use super::stage::{Pace, Stage, Status, Statuses};
 use crate::away::{self, Writes};
@@ -104,12 +104,16 @@ fn play(
     };
     sessions.extend(BYSTANDERS.into_iter().zip((1..).map(place)));
     let mut stage = Stage::new(site, &sessions)?;
+    let borrows = script.setup.iter().any(|sql| sql == BORROWS);
     for (count, turn) in (1..).zip(turns) {
         let (step, expected) = (&turn.step, &turn.statuses);
         let action = match &step.action {
             // On a slow machine, a timeout could also end a wait that would have passed.
             Action::Impatient(sql) if expected[&step.session].kind() != "55P03" => {
                 &Action::Run(sql.clone())
+            }
+            Action::Run(sql) if borrows && (away::is_write(sql) || sql.contains(" FOR ")) => {
+                &Action::Run(under_loan(sql, count))
             }
             action => action,
         };

@@ -111,3 +111,14 @@ impl fmt::Display for Script {
         self.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
     }
 }
+
+/// A line of setup. The group then runs the script's writes and row locks under a loan of `t`.
+pub const BORROWS: &str = "COMMENT ON TABLE t IS 'borrowed'";
+
+/// A request in which `sql` follows three inserts that leave nothing behind but a loan.
+pub fn under_loan(sql: &str, step: usize) -> String {
+    format!(
+        "DO $$BEGIN FOR i IN 1..3 LOOP INSERT INTO t (id, v) VALUES (1000 * {step} + i, 0); END LOOP;
+        RAISE no_data_found; EXCEPTION WHEN OTHERS THEN END$$; {sql}"
+    )
+}

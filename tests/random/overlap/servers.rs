@@ -7,6 +7,7 @@ use super::site::{DATABASES, MEMBERS, Site};
 use crate::HOME;
 use crate::away::{self, Writes};
 use crate::members::{Checked, checks};
+use support::away::loan_uses;
 use support::stock::{Stock, stock};
 use support::{self, TestGroup};
 
@@ -73,6 +74,7 @@ impl Servers {
         }
         let verdict = runner::follow(&self.members, script, record, terms, writes);
         checks::healthy(&self.group)?;
+        writes.has_borrowed = writes.has_borrowed || loan_uses(&self.group.servers) > 0;
         self.outage = None;
         for server in &self.group.servers {
             let log = std::fs::read_to_string(&server.log).expect("the log of this run");
