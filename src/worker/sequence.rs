@@ -164,7 +164,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
                 if is_slow && loans::is_on() && is_far_from_end(rel, rule)? {
                     loans::before_question(space, true);
                 }
-                let (after, fetches) = (after.max(last_set), ask::fetches());
+                let (after, fetches) = (after.max(last_set), is_slow && loans::fetches());
                 ask::ask_for_value(
                     Question::Next {
                         space,

@@ -7,6 +7,7 @@ use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::directory::Order;
 use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::manager::Surroundings;
 use pgr_core::locks::request::{Answer, Question};
 use pgr_core::locks::server::Server;
 use std::time::Duration;
@@ -228,5 +229,47 @@ fn a_session_waits_for_a_release_that_was_sent_before_it_asked() {
         group.tell(BORROWER, Question::Flush {});
         group.post(BORROWER, Question::Flush {});
         assert_eq!(group.hops_until_granted(BORROWER), 2);
+    });
+}
+
+#[test]
+fn locks_that_were_prefetched_under_a_loan_outlast_it() {
+    Group::run("prefetch under a loan", |group| {
+        assert!(group.takes(AT_HOME, row(4)));
+        group.borrow();
+        group.members[BORROWER.0].0.with_table(|table| {
+            table.prefetch_borrowed(BORROWER.1, &[row(2), row(3), row(4)]);
+            assert!(table.adopt(BORROWER.1, row(2)) && !table.has_prefetched(BORROWER.1, row(4)));
+        });
+        assert!(!group.acquire(OTHER, &[row(2)]) && !group.acquire((2, 1), &[row(3)]));
+        let (machine, _) = &group.members[BORROWER.0];
+        machine.with_table(|table| table.release_prefetched(BORROWER.1, Gid::ZERO));
+        assert!(group.ask(BORROWER, Question::Flush {}));
+        assert!(group.is_granted((2, 1)) && !group.is_granted(OTHER));
+    });
+}
+
+#[test]
+fn the_more_keys_others_hold_the_later_a_table_is_fetched() {
+    Group::run("fetch", |group| {
+        let around = Surroundings {
+            is_open: true,
+            ..Surroundings::default()
+        };
+        group.turn(0, |manager| manager.tick(around));
+        assert!((10..23_000).all(|id| group.takes(AT_HOME, row(id))));
+        let mut requests_until_move = |space| {
+            (1..10).find(|id| {
+                let request = Group::acquiring(&[Lock::new(space, *id, Mode::Write)]);
+                let fetches = true;
+                assert!(group.ask(BORROWER, Question::Acquire { request, fetches }));
+                group
+                    .orders
+                    .drain(..)
+                    .any(|order| matches!(order, Order::Move { .. }))
+            })
+        };
+        assert_eq!(requests_until_move(SECOND_TABLE), Some(1));
+        assert_eq!(requests_until_move(TABLE), Some(7));
     });
 }

@@ -45,6 +45,8 @@ struct Group {
     frames: Vec<(usize, MemberId, Vec<u8>)>,
     /// The last question of each session, and its answer.
     asked: BTreeMap<Who, (u64, Option<Answer>)>,
+    /// What the members have sent into the total order.
+    orders: Vec<Order>,
     longest: Duration,
     /// Bytes of the largest frame.
     largest: usize,
@@ -84,6 +86,7 @@ impl Group {
                     self.largest = self.largest.max(bytes.len());
                     self.frames.push((usize::from(to.0) - 1, id(at), bytes))
                 }
+                Output::Order(order) => self.orders.push(order),
                 Output::Answer(ticket, answer) => {
                     self.asked
                         .insert((at, ticket.slot), (ticket.number, Some(answer)));
@@ -154,13 +157,16 @@ impl Group {
         matches!(self.asked[&who].1, Some(Answer::Granted { .. }))
     }
 
-    fn request(locks: &[Lock]) -> Question {
-        let request = Acquire {
+    fn acquiring(locks: &[Lock]) -> Acquire {
+        Acquire {
             locks: Locks::first_of(locks),
             wait_policy: WaitPolicy::Wait {},
             keeps: true,
-        };
-        let fetches = false;
+        }
+    }
+
+    fn request(locks: &[Lock]) -> Question {
+        let (request, fetches) = (Group::acquiring(locks), false);
         Question::Acquire { request, fetches }
     }
 

@@ -156,6 +156,8 @@ fn seeds_with_group_locks() {
         "borrowed value",
         "recall",
         "extension",
+        "fetch",
+        "prefetched under a loan",
         "return with locks",
     ];
     for what in wanted.into_iter().filter(|_| count >= 100) {

@@ -104,6 +104,8 @@ pub enum Message {
     Extend {},
     /// Ends loans.
     Return { loan: Return },
+    /// Asks a home to move to the sender, whose session has taken one more of many round trips.
+    Fetch { space: Space },
     /// Some locks of a large `Report`, which follows with the rest.
     ReportPart {
         shard: Space,
@@ -136,6 +138,7 @@ variants!(Message {
     21 => Extend {},
     22 => Return { loan },
     23 => ReportPart { shard, gid, held },
+    24 => Fetch { space },
 });
 
 /// What a manager sends another in one go.

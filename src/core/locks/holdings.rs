@@ -5,7 +5,7 @@
 
 use super::key::{Key, Lock, Mode, Owner, Space};
 use super::table::Table;
-use crate::ids::Gid;
+use crate::ids::{Gid, MemberId};
 use crate::limits::LOCKS_IN_SLICE;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -77,6 +77,14 @@ impl Holdings {
     pub fn keys(&self, name: Name) -> impl Iterator<Item = u64> {
         let batch = self.open.get(&name).map(|number| &self.batches[number]);
         batch.into_iter().flat_map(|b| &b.locks).map(|(id, _)| *id)
+    }
+
+    /// The number of the locks in a space that members other than this one hold.
+    pub fn count_beside(&self, space: Space, member: MemberId) -> usize {
+        let counts = |name: &Name| name.space == space && name.owner.member != member;
+        let open = self.open.iter().filter(|(name, _)| counts(name));
+        open.map(|(_, number)| self.batches[number].locks.len())
+            .sum()
     }
 
     fn batch(&mut self, number: u64) -> &mut Batch {

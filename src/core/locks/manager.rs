@@ -285,6 +285,7 @@ impl<S: Server> Manager<S> {
                 self.asked_for_loan(Owner { member: from, slot }, version, wish)
             }
             Message::Loan { loan } => self.borrowed(from, version, loan),
+            Message::Fetch { space } => self.fetched(from, space),
             Message::Recall {} => self.recalled(from),
             Message::Extend {} => self.extended(from),
             Message::Return { loan } => self.returned(from, version, loan),

@@ -272,9 +272,12 @@ impl Table<'_> {
         let Some(at) = self.find_prefetched(slot, lock) else {
             return false;
         };
-        let lock = self.unlink(at).lock();
+        let record = self.unlink(at);
         self.free(at);
-        self.record(slot, lock);
+        match record.is_unreported {
+            true => self.link_unreported(slot, record.lock(), false),
+            false => self.record(slot, record.lock()),
+        }
         self.lists[slot as usize].prefetched_idle = 0;
         true
     }

@@ -7,8 +7,11 @@ use std::collections::BTreeSet;
 /// The round trip with which a session begins to borrow. An ordinary statement takes fewer, and a
 /// loan would only delay the other members.
 const FIRST_TRIP: u32 = 3;
-/// A round trip for so many keys is worth its time, and does not count.
+/// A round trip for so many keys is nearly worth its time. Only the eighth of those begins a loan.
 const MANY_KEYS: usize = 64;
+const FIRST_LARGE_TRIP: u32 = 8;
+/// A round trip for so many keys does not count.
+const VERY_MANY_KEYS: usize = 512;
 /// A session names at most so many before one round trip, because its queue of messages is short.
 const NAMED_MAX: usize = 6;
 
@@ -19,6 +22,7 @@ pub type Lendable = (Space, bool);
 #[derive(Default, Debug)]
 pub struct Wishes {
     trips: u32,
+    large_trips: u32,
     /// What they were for.
     used: BTreeSet<Lendable>,
     /// Those of them that the lock manager does not know of yet.
@@ -31,6 +35,7 @@ impl Wishes {
     pub const fn new() -> Wishes {
         Wishes {
             trips: 0,
+            large_trips: 0,
             used: BTreeSet::new(),
             untold: Vec::new(),
         }
@@ -44,7 +49,11 @@ impl Wishes {
         spaces: impl Iterator<Item = Lendable>,
     ) -> Vec<Lendable> {
         let mut of_users = spaces.filter(|(s, _)| s.0 >= FIRST_NORMAL_OID).peekable();
-        self.trips += u32::from(keys < MANY_KEYS && of_users.peek().is_some());
+        match of_users.peek().map(|_| keys) {
+            Some(..MANY_KEYS) => self.trips += 1,
+            Some(MANY_KEYS..VERY_MANY_KEYS) => self.large_trips += 1,
+            _ => {}
+        }
         self.untold
             .extend(of_users.filter(|new| self.used.insert(*new)));
         match self.is_borrowing() {
@@ -56,7 +65,7 @@ impl Wishes {
     /// Whether the session has taken enough round trips to borrow.
     #[must_use]
     pub fn is_borrowing(&self) -> bool {
-        self.trips >= FIRST_TRIP
+        self.trips >= FIRST_TRIP || self.large_trips >= FIRST_LARGE_TRIP
     }
 }
 
@@ -90,12 +99,14 @@ mod tests {
     }
 
     #[test]
-    fn catalogs_and_large_requests_do_not_count() {
+    fn catalogs_and_very_large_requests_do_not_count_and_large_ones_count_less() {
         let mut wishes = Wishes::new();
-        for _ in 0..FIRST_TRIP {
+        for _ in 1..FIRST_LARGE_TRIP {
+            assert_eq!(wishes.before_trip(VERY_MANY_KEYS, [TABLE].into_iter()), []);
             assert_eq!(wishes.before_trip(1, [CATALOG].into_iter()), []);
             assert_eq!(wishes.before_trip(MANY_KEYS, [TABLE].into_iter()), []);
         }
         assert!(!wishes.is_borrowing());
+        assert_eq!(wishes.before_trip(MANY_KEYS, [TABLE].into_iter()), [TABLE]);
     }
 }

@@ -294,6 +294,11 @@ may_vary(PlanState *state, void *unused)
 			if (((AggState *) state)->numaggs > 0)
 				return true;
 			break;
+		case T_UniqueState:
+			/* DISTINCT ON takes the other columns from any of the equal rows */
+			if (((Unique *) state->plan)->numCols < list_length(state->plan->targetlist))
+				return true;
+			break;
 		case T_AppendState:
 		case T_BitmapAndState:
 		case T_BitmapHeapScanState:

@@ -120,7 +120,12 @@ impl Forecast {
 
     /// How many more locks fit into the request.
     pub fn room(&self) -> usize {
-        PREFETCH_MAX.saturating_sub(self.found.locks.len() + self.found.later.len())
+        self.room_for_rows().saturating_sub(self.found.later.len())
+    }
+
+    /// How many more would fit in place of those of AFTER triggers, which come last in a request.
+    pub fn room_for_rows(&self) -> usize {
+        PREFETCH_MAX.saturating_sub(self.found.locks.len())
     }
 
     pub fn finish(self) -> Result<Foreseen> {

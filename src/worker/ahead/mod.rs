@@ -186,11 +186,13 @@ fn before_row(
         };
         let mut missing = locks(&relation)?;
         for node in nodes.iter_mut().filter(|node| may_use(node)) {
-            prefetch::keep_missing(&mut missing);
+            let waits = matches!(intent, Intent::Change | Intent::Lock);
+            if !(waits && node.guesses_under_loan() && prefetch::is_any_borrowed(&missing)) {
+                prefetch::keep_missing(&mut missing);
+            }
             let is_skipped =
                 |node: &NodeGuess| intent == Intent::LockOrSkip && node.is_busy(&missing);
             let needed = if is_skipped(node) { &[] } else { &missing[..] };
-            let waits = matches!(intent, Intent::Change | Intent::Lock);
             news.has_asked |= node.before_row(needed, waits)?;
             news.is_busy = is_skipped(node);
             if news.has_asked || news.is_busy {

@@ -125,6 +125,17 @@ impl NodeGuess {
         !self.has_given_back() && locks.iter().any(|lock| self.busy.contains(lock))
     }
 
+    /// Whether the next row begins a guess even if a loan covers its locks. That saves no round
+    /// trip, but lets the statement take all its rows or none. A batch of searches for one row each
+    /// would pay for that, and gain nothing.
+    pub fn guesses_under_loan(&self) -> bool {
+        self.node.rows > 1.0 && matches!(self.stage, Stage::Waiting(0)) && self.takes_all()
+    }
+
+    fn takes_all(&self) -> bool {
+        self.node.takes_all && rows::count() == self.held_before
+    }
+
     /// Called before the heap works on a row, with those of its locks that would cost a round trip.
     /// `waits` says that the heap would wait for them. Returns whether the session has asked ahead.
     pub fn before_row(&mut self, missing: &[Lock], waits: bool) -> Result<bool> {
@@ -133,7 +144,7 @@ impl NodeGuess {
         if !self.is_due(missing, row) {
             return Ok(false);
         }
-        let takes_all = waits && self.node.takes_all && rows::count() == self.held_before;
+        let takes_all = waits && self.takes_all();
         let count = if takes_all {
             PREFETCH_MAX
         } else {
@@ -151,7 +162,7 @@ impl NodeGuess {
         }
         match self.node.skips {
             true => self.choose(),
-            false => self.ask(missing),
+            false => self.ask(missing, takes_all),
         }?;
         // A user's code could tell that the statement waits before its earlier rows are done.
         if takes_all && is_found && self.refused.is_some() && !self.node.runs_user_code()? {
@@ -178,10 +189,8 @@ impl NodeGuess {
                 mode => mode,
             };
             rows::await_free(Lock { mode, ..busy })?;
-            // Under a loan, the session would take its rows one by one.
-            loans::end();
             self.attempt(|window| window.foresee(PREFETCH_MAX))?;
-            self.ask(&[])?;
+            self.ask(&[], true)?;
         }
         Ok(())
     }
@@ -292,11 +301,11 @@ impl NodeGuess {
         if let Stage::Waiting(trips) = self.stage {
             self.stage = self.next_stage(trips + 1)?;
         }
-        let needed = self.needed();
+        let (needed, takes_all) = (self.needed(), self.takes_all());
         let Stage::Running(window) = &mut self.stage else {
             return Ok(None);
         };
-        window.needed = needed;
+        (window.needed, window.takes_all) = (needed, takes_all);
         let result = guess::attempt(|| match is_new && !window.rows.start(&self.node)? {
             true => Ok(None),
             false => body(window).map(Some),
@@ -343,7 +352,7 @@ impl NodeGuess {
     }
 
     /// Asks for the foreseen locks, and first for any others that the executor needs now.
-    fn ask(&mut self, missing: &[Lock]) -> Result<()> {
+    fn ask(&mut self, missing: &[Lock], takes_all: bool) -> Result<()> {
         let foreseen = self.foreseen();
         let mut unforeseen = Locks::from_slice(missing);
         unforeseen.retain(|lock| foreseen.row_of(&[*lock]).is_none());
@@ -351,7 +360,12 @@ impl NodeGuess {
             locks: [&unforeseen[..], &foreseen.locks, &foreseen.later].concat(),
             ..Ahead::default()
         };
-        let is_answered = prefetch::ask(self.asker(), request)?.is_some();
+        let ask = if takes_all {
+            prefetch::ask_for_all
+        } else {
+            prefetch::ask
+        };
+        let is_answered = ask(self.asker(), request)?.is_some();
         self.note_answer(is_answered);
         // If a lock that the executor needs now was not granted, the executor must go on to wait
         // for it. Remember the lock, so that it is not prefetched again.

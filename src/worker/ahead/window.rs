@@ -22,6 +22,8 @@ pub(super) struct Window {
     /// The number of further rows that the executor is sure to look for. The copy of the plan
     /// searches only briefly for rows beyond these.
     pub needed: usize,
+    /// Whether the locks of further rows go before those of parents and cascades, if not all fit.
+    pub takes_all: bool,
     waiting: VecDeque<Tuple>,
     is_drained: bool,
     /// The number of rows that the copy has yielded before the first one in `waiting`.
@@ -37,6 +39,7 @@ impl Window {
             rows,
             open,
             needed: 0,
+            takes_all: false,
             waiting: VecDeque::new(),
             is_drained: false,
             passed: 0,
@@ -109,7 +112,11 @@ impl Window {
             forecast.add(&self.rows, *row, (&self.open, &values))?;
             // Leave room in the request for the sequence values that are not drawn yet. Each may be
             // a key, and need a lock.
-            if forecast.room() <= (self.open.len() - values.len()) * (nth + 1) {
+            let room = match self.takes_all {
+                true => forecast.room_for_rows(),
+                false => forecast.room(),
+            };
+            if room <= (self.open.len() - values.len()) * (nth + 1) {
                 break;
             }
         }

@@ -32,14 +32,6 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 /// do, as on a single server, because the wait that closes a cycle finds it. But a search can get
 /// lost when a member fails.
 const SEARCH_AGAIN: Duration = Duration::from_secs(5);
-/// A statement that has made this many round trips asks for the home to move to its member. It asks
-/// again every `FETCH_AGAIN_TRIPS` round trips.
-const FETCH_TRIPS: usize = 64;
-const FETCH_AGAIN_TRIPS: usize = 16;
-
-thread_local! {
-    static TRIPS: StatementCount = const { StatementCount::new() };
-}
 
 /// A count that begins anew with each statement.
 pub(super) struct StatementCount(Cell<(i64, usize)>);
@@ -56,13 +48,6 @@ impl StatementCount {
         self.0.set((statement, sum));
         sum
     }
-}
-
-/// Counts a round trip of the statement. Returns whether this request should also ask for the home
-/// to move to this member.
-pub fn fetches() -> bool {
-    let trips = TRIPS.with(|trips| trips.add(1));
-    trips >= FETCH_TRIPS && trips.is_multiple_of(FETCH_AGAIN_TRIPS)
 }
 
 fn next_number() -> u64 {
@@ -435,7 +420,7 @@ pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
     if let Some(outcome) = taken.map_err(|()| no_room())? {
         return Ok(outcome);
     }
-    let fetches = fetches();
+    let fetches = is_slow && loans::fetches();
     if is_slow {
         loans::before_question(space, false);
     }

@@ -66,7 +66,59 @@ pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<Gid> {
 
 /// Prefetches locks and values of sequences. [`next_value`] then returns these values. The GID of
 /// the answer is visible when this returns. `None` if no request was sent, or no answer came.
-pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
+pub fn ask(asker: Asker, request: Ahead) -> Result<Option<Grant>> {
+    // Prefetching a single lock saves no round trip.
+    ask_for_at_least(2, asker, request)
+}
+
+/// Like [`ask`], for a statement that wants all its locks before it uses one. So it also prefetches
+/// those that a loan covers, because the loan may end at any time.
+pub fn ask_for_all(asker: Asker, request: Ahead) -> Result<Option<Grant>> {
+    let locks = request.locks.clone();
+    if locks.len() < 2 {
+        return Ok(None);
+    }
+    take_borrowed(asker, &locks)?;
+    let grant = ask_for_at_least(1, asker, request)?;
+    // A loan may have come with the answer.
+    take_borrowed(asker, &locks)?;
+    Ok(grant)
+}
+
+/// Whether the session would take one of these locks under a loan.
+#[must_use]
+pub fn is_any_borrowed(locks: &[Lock]) -> bool {
+    let is_new = |t: &Table<'_>, lock| !t.holds(me(), lock) && !t.has_prefetched(me(), lock);
+    with_table(|t| (locks.iter()).any(|lock| t.has_loan_for(*lock) && is_new(t, *lock)))
+}
+
+fn take_borrowed(asker: Asker, locks: &[Lock]) -> Result<()> {
+    if !is_on() || !is_any_borrowed(locks) {
+        return Ok(());
+    }
+    let Some(fencing_token) = begin_for(asker)? else {
+        return Ok(());
+    };
+    let gid = with_table(|t| {
+        (t.fencing_token() == fencing_token).then(|| t.prefetch_borrowed(me(), locks))
+    });
+    ask::await_grant(gid.unwrap_or_default())
+}
+
+/// Notes that a statement is going to prefetch. Returns the fencing token under which it does.
+fn begin_for(asker: Asker) -> Result<Option<u64>> {
+    let subtransaction = transaction::current_subtransaction();
+    Ok(begin()?.inspect(|_| {
+        with(|s| {
+            s.prefetch.asker.get_or_insert(asker);
+            s.prefetch.subtransaction = s.prefetch.subtransaction.max(subtransaction);
+            let round = &mut s.transaction.round;
+            round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
+        });
+    }))
+}
+
+fn ask_for_at_least(fewest: usize, asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     if !is_on() {
         return Ok(None);
     }
@@ -83,22 +135,16 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
         room -= draw.key.map_or(0, |_| draw.count as usize);
     }
     request.locks.truncate(room);
-    // Prefetching a single lock saves no round trip.
-    if request.locks.len() < 2 && request.draws.is_empty() {
+    if request.locks.len() < fewest && request.draws.is_empty() {
         return Ok(None);
     }
-    let Some(fencing_token) = begin()? else {
+    let Some(fencing_token) = begin_for(asker)? else {
         return Ok(None);
     };
-    let subtransaction = transaction::current_subtransaction();
     with(|s| {
-        s.prefetch.asker.get_or_insert(asker);
         if s.prefetch.values.iter().all(|values| values.count == 0) && !request.draws.is_empty() {
             s.prefetch.last_set = with_table(|table| table.head.stocks.last_set());
         }
-        s.prefetch.subtransaction = s.prefetch.subtransaction.max(subtransaction);
-        let round = &mut s.transaction.round;
-        round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
     });
     loans::before_request(&request);
     let Some(grant) = ask::ask_ahead(&request, fetched(&request), fencing_token)? else {
@@ -113,7 +159,8 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
 }
 
 /// The table whose home should move to this member, if any. That is the first table of the request,
-/// once the statement has asked for as many locks as two full requests hold.
+/// once the statement has asked for as many locks as two full requests hold, or the session has
+/// taken many round trips.
 fn fetched(request: &Ahead) -> Option<Space> {
     let serials = request
         .draws
@@ -127,7 +174,7 @@ fn fetched(request: &Ahead) -> Option<Space> {
         .filter(|(of, _)| *of == space)
         .map(|(_, count)| count)
         .sum();
-    (ASKED.with(|asked| asked.add(count)) >= 2 * PREFETCH_MAX).then_some(space)
+    (ASKED.with(|asked| asked.add(count)) >= 2 * PREFETCH_MAX || loans::fetches()).then_some(space)
 }
 
 /// Notes the locks that a deferred check is going to take.

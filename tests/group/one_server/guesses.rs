@@ -499,6 +499,16 @@ fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
             "DELETE FROM note WHERE id + 0 IN (SELECT unnest('{1,2,3}'::int4[]))",
             0,
         ),
+        (
+            "SET LOCAL enable_hashagg = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_nestloop = off;
+            DELETE FROM note WHERE id + 0 IN (SELECT DISTINCT unnest('{1,2,3}'::int4[]))",
+            0,
+        ),
+        (
+            "DO $$BEGIN FOR i IN 1..5 LOOP INSERT INTO note VALUES (pg_backend_pid() * 10 + i, 0); END LOOP;
+            UPDATE note SET seen = seen + 1 WHERE id + 0 < 4; END$$",
+            6,
+        ),
     ] {
         let errors = race(statement);
         assert!(errors.iter().all(Option::is_none), "{errors:?}");
@@ -539,4 +549,23 @@ fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
     }
     run(&mut check, "COMMIT");
     group.assert_identical();
+}
+
+#[test]
+fn the_locks_of_cascades_leave_room_for_all_rows_of_a_statement() {
+    let init = "CREATE TABLE head (id int4 PRIMARY KEY); INSERT INTO head SELECT generate_series(1, 100);
+        CREATE TABLE line (id int4 PRIMARY KEY, head int4 REFERENCES head ON DELETE CASCADE);
+        INSERT INTO line SELECT g, g % 100 + 1 FROM generate_series(1, 6000) g; CREATE INDEX ON line (head)";
+    let group = with_home("equal-cascades", init);
+    let mut holder = session(
+        &group,
+        3,
+        "BEGIN; SELECT FROM head WHERE id = 100 FOR UPDATE",
+    );
+    let waiting = Waiting::begin(&group, group.client(AWAY), "DELETE FROM head");
+    run(&mut holder, "SELECT FROM head FOR UPDATE NOWAIT; COMMIT");
+    assert_eq!(
+        number(&mut waiting.ends_with("00000"), "SELECT count(*) FROM line"),
+        0
+    );
 }

@@ -242,3 +242,39 @@ fn a_borrower_leaves_a_short_sequence_its_small_stock() {
     run(&mut client, "SET replication_consistency = eventual");
     assert_eq!(number(&mut client, "SELECT last_value FROM short"), 32);
 }
+
+#[test]
+fn a_batch_fetches_the_home_of_a_table_that_cannot_be_lent() {
+    let group = with_home("loans-fetch", TABLES);
+    let load = "BEGIN; INSERT INTO users SELECT generate_series(2001, 22000)";
+    let mut loader = session(&group, 1, load);
+    for member in 1..=3 {
+        let mut client = session(
+            &group,
+            member,
+            "ALTER SYSTEM SET replication_enable_home_moves = on",
+        );
+        run(&mut client, "SELECT pg_reload_conf()");
+    }
+    let (mut wire, before) = (Session::connect(&group, AWAY), group.row_trips(AWAY));
+    for id in 1..=1000 {
+        wire.run(&format!("UPDATE users SET n = n + 1 WHERE id = {id}"));
+    }
+    wire.sync().send();
+    while !matches!(wire.answer(), Answer::Ready(_)) {}
+    let trips = group.row_trips(AWAY) - before;
+    assert!((64..900).contains(&trips), "{trips} round trips");
+    let duplicate = Waiting::begin(
+        &group,
+        group.client(AWAY),
+        "INSERT INTO users VALUES (2001)",
+    );
+    run(&mut loader, "COMMIT");
+    assert_eq!(
+        number(
+            &mut duplicate.ends_with("23505"),
+            "SELECT sum(n) FROM users"
+        ),
+        1000
+    );
+}

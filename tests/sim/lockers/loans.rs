@@ -11,6 +11,7 @@ fn name(message: &Message) -> Option<&'static str> {
         Message::Borrow { .. } => "wish",
         Message::Loan { loan } if !loan.listed.is_empty() => "loan with a list",
         Message::Loan { .. } => "loan",
+        Message::Fetch { .. } => "fetch",
         Message::Recall {} => "recall",
         Message::Extend {} => "extension",
         Message::Return { loan } if !loan.held.is_empty() => "return with locks",

@@ -6,6 +6,7 @@ use super::Manager;
 use crate::ids::MemberId;
 use crate::limits::LOCK_HOMES_MAX;
 use crate::locks::directory::Order;
+use crate::locks::frame::Message;
 use crate::locks::key::{Owner, Space};
 use crate::locks::server::Server;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,11 +17,21 @@ const QUIET_TICKS: u32 = 3;
 const LEAD_TICKS: u32 = 20;
 /// A relation moves only if it had so many transactions in a period.
 const USES_MIN: u64 = 8;
-/// A relation stays with a home whose own sessions hold so many of its keys. A new home would grant
-/// nothing until it had learned them all.
+/// A relation stays where it is while members other than its next home hold more of its keys. That
+/// home would grant nothing until it had learned them all.
 const STAYING_KEYS: usize = 16 << 10;
+/// A new home learns about so many keys in the time of a round trip between zones.
+const KEYS_PER_TRIP: usize = 1024;
 /// A full directory makes room for other relations once in so many periods.
 const FULL_PERIODS: u32 = 30;
+
+#[derive(Debug, Default)]
+struct Fetch {
+    /// How often the member has asked. It does so with each round trip.
+    trips: usize,
+    /// The locks that would have to move, if they were counted in this period.
+    keys: Option<usize>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -30,6 +41,8 @@ pub(super) struct State {
     counted: BTreeMap<(Space, Owner), u32>,
     /// Relations that have moved in this period, and in the one before.
     moved: [BTreeSet<Space>; 2],
+    /// The relations that members have asked for, in this period or the one before.
+    fetches: BTreeMap<(Space, MemberId), Fetch>,
     /// The leader, and for how many ticks it has been that.
     leader: (Option<MemberId>, u32),
     /// Periods for which the directory has been full.
@@ -48,6 +61,7 @@ impl State {
 
     pub fn moved(&mut self, space: Space) {
         self.moved[0].insert(space);
+        self.fetches.retain(|(other, _), _| *other != space);
     }
 }
 
@@ -82,6 +96,7 @@ impl<S: Server> Manager<S> {
         homes.moved.swap(0, 1);
         homes.moved[0].clear();
         homes.counted.clear();
+        (homes.fetches).retain(|_, fetch| fetch.keys.take().is_some());
         let is_full = self.directory.homes.len() >= LOCK_HOMES_MAX;
         homes.full = if is_full { homes.full + 1 } else { 0 };
         let uses = std::mem::take(&mut homes.uses);
@@ -97,14 +112,62 @@ impl<S: Server> Manager<S> {
             if all >= USES_MIN
                 && member != self.me
                 && self.directory.home(space).member == self.me
-                && (self.server).with_table(|t| t.keys_in(space).nth(STAYING_KEYS).is_none())
+                && self.keys_to_learn(space, member) <= STAYING_KEYS
             {
                 self.propose_move(space, member);
             }
         }
     }
 
-    pub(super) fn propose_move(&mut self, space: Space, member: MemberId) {
+    /// Asks for a home to move here, because a session has taken one more of many round trips to it.
+    pub(super) fn fetch(&mut self, space: Space) {
+        let home = self.directory.home(space).member;
+        if home == self.me || !space.is_relation() || self.around.leaves_homes {
+            return;
+        }
+        match self.directory.mode().lends_tables() {
+            true => self.send(home, Message::Fetch { space }),
+            false => self.propose_move(space, self.me),
+        }
+    }
+
+    /// Handles such a request. The relation moves once the member has lost as much time by round
+    /// trips as all will lose by the move.
+    pub(super) fn fetched(&mut self, member: MemberId, space: Space) {
+        if self.directory.home(space).member != self.me || !self.is_served(space) {
+            return;
+        }
+        let last = self
+            .homes
+            .fetches
+            .remove(&(space, member))
+            .unwrap_or_default();
+        let (trips, keys) = (
+            last.trips + 1,
+            last.keys
+                .or_else(|| Some(self.keys_to_learn(space, member))),
+        );
+        self.homes
+            .fetches
+            .insert((space, member), Fetch { trips, keys });
+        if keys <= Some(STAYING_KEYS + trips * KEYS_PER_TRIP) {
+            self.propose_move(space, member);
+        }
+    }
+
+    /// The most locks that the other members would report to `heir`, if it became the home.
+    fn keys_to_learn(&self, space: Space, heir: MemberId) -> usize {
+        // Sessions wait while the table is read, so the many keys of a load are not counted.
+        let own = self.server.with_table(|table| {
+            match table.keys_in(space).take(STAYING_KEYS + 1).count() {
+                few @ ..=STAYING_KEYS => few,
+                many => many.max(table.rows_of_users(space)),
+            }
+        });
+        own + self.home.holdings.count_beside(space, heir)
+    }
+
+    fn propose_move(&mut self, space: Space, member: MemberId) {
         let has_moved = self.homes.moved.iter().any(|moved| moved.contains(&space));
         let has_room = self.directory.homes.len() < LOCK_HOMES_MAX
             || self.directory.homes.contains_key(&space)

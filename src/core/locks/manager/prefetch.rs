@@ -134,8 +134,8 @@ impl<S: Server> Manager<S> {
             self.send(home, message);
         }
         self.send_wishes(ticket.slot);
-        if let Some(space) = fetches.filter(|s| self.directory.home(*s).member != self.me) {
-            self.propose_move(space, self.me);
+        if let Some(space) = fetches {
+            self.fetch(space);
         }
         self.finish_ahead(ticket.slot);
         self.settle();

@@ -220,8 +220,8 @@ impl<S: Server> Manager<S> {
         if space.is_relation() {
             self.send_wishes(ticket.slot);
         }
-        if fetches && home != self.me {
-            self.propose_move(space, self.me);
+        if fetches {
+            self.fetch(space);
         }
         [home].into_iter().collect()
     }

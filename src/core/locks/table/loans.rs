@@ -1,6 +1,6 @@
 //! What sessions and their manager do with the table for loans (`loan.rs`).
 
-use super::{NONE, Table, bit_of};
+use super::{Lists, NONE, Table, bit_of};
 use crate::ids::Gid;
 use crate::locks::ahead::Values;
 use crate::locks::key::{Held, Lock, Space};
@@ -65,11 +65,32 @@ impl Table<'_> {
             return None;
         }
         for lock in locks.iter().filter(|_| keeps) {
-            self.link(slot, *lock, false).is_unreported = true;
-            self.lists[slot as usize].unreported += 1;
-            self.head.loans.unreported += 1;
+            self.link_unreported(slot, *lock, false);
         }
         Some(self.last_gid(locks))
+    }
+
+    /// Gives a session those of these locks that a loan covers, as prefetched ones, so that it has
+    /// them even if the loan ends. Returns the GID that it must see.
+    pub fn prefetch_borrowed(&mut self, slot: u32, locks: &[Lock]) -> Gid {
+        let mut gid = Gid::ZERO;
+        for lock in locks.iter().take(self.prefetch_room(slot)).copied() {
+            if self.has_loan_for(lock)
+                && !self.holds(slot, lock)
+                && !self.has_prefetched(slot, lock)
+            {
+                self.link_unreported(slot, lock, true);
+                self.lists[slot as usize].prefetched_idle = 0;
+                gid = gid.max(self.last_gid(&[lock]));
+            }
+        }
+        gid
+    }
+
+    pub(super) fn link_unreported(&mut self, slot: u32, lock: Lock, is_prefetched: bool) {
+        self.link(slot, lock, is_prefetched).is_unreported = true;
+        self.lists[slot as usize].unreported += 1;
+        self.head.loans.unreported += 1;
     }
 }
 
@@ -99,15 +120,17 @@ impl Table<'_> {
         for (slot, lists) in (0..).zip(self.lists.iter_mut()) {
             // They are among the newest ones, so the older locks of a large transaction are not
             // read.
-            let (mut at, round) = (lists.rows, lists.round);
-            while lists.unreported > 0 && at != NONE {
-                let record = &mut self.records[at as usize];
-                if std::mem::take(&mut record.is_unreported) {
-                    let lock = record.lock();
-                    held.push(Held { slot, round, lock });
-                    lists.unreported -= 1;
+            let round = lists.round;
+            for mut at in [lists.prefetch, lists.rows] {
+                while lists.unreported > 0 && at != NONE {
+                    let record = &mut self.records[at as usize];
+                    if std::mem::take(&mut record.is_unreported) {
+                        let lock = record.lock();
+                        held.push(Held { slot, round, lock });
+                        lists.unreported -= 1;
+                    }
+                    at = record.older;
                 }
-                at = record.older;
             }
         }
         let gid = tables.iter().map(|table| self.last_gid_in(*table)).max();
@@ -119,10 +142,21 @@ impl Table<'_> {
         }
     }
 
+    /// The sessions that may have locks in a relation.
+    fn users(&self, space: Space) -> impl Iterator<Item = &Lists> {
+        (self.lists.iter()).filter(move |lists| lists.spaces & bit_of(space) != 0)
+    }
+
+    /// The number of all row locks of those sessions. It takes no pass over the locks.
+    pub(in crate::locks) fn rows_of_users(&self, space: Space) -> usize {
+        self.users(space)
+            .map(|lists| lists.row_count as usize)
+            .sum()
+    }
+
     /// The ids of the keys that sessions of this member hold in a relation.
     pub(in crate::locks) fn keys_in(&self, space: Space) -> impl Iterator<Item = u64> {
-        let users = (self.lists.iter()).filter(move |lists| lists.spaces & bit_of(space) != 0);
-        users
+        self.users(space)
             .flat_map(|lists| [lists.rows, lists.prefetch])
             .flat_map(|newest| self.listed(newest))
             .filter(move |record| record.space == space)

@@ -42,6 +42,7 @@ impl Session {
                 key: Some(SERIAL),
             });
         }
+        self.prefetched_gid = self.prefetch_borrowed(c, &mut request);
         self.number += 1;
         let (slot, number) = (self.slot as u32, self.number);
         c.machine.with_table(|table| table.set_asking(slot, number));
@@ -49,6 +50,25 @@ impl Session {
         c.told
             .push(Message::Ahead(Ticket { slot, number }, request, fetches));
         self.state = State::Ahead(c.check.highest(SEQUENCE));
+    }
+
+    /// Takes the locks that a loan covers out of every other request. Returns their GID.
+    fn prefetch_borrowed(&self, c: &mut Context<'_>, request: &mut Ahead) -> Gid {
+        let (slot, before) = (self.slot as u32, request.locks.len());
+        if request.choice.is_some() || self.number.is_multiple_of(2) {
+            return Gid::ZERO;
+        }
+        let gid = c.machine.with_table(|table| {
+            let gid = table.prefetch_borrowed(slot, &request.locks);
+            request
+                .locks
+                .retain(|lock| !table.has_prefetched(slot, *lock));
+            gid
+        });
+        if request.locks.len() < before {
+            c.check.count("prefetched under a loan");
+        }
+        gid
     }
 
     pub(super) fn await_prefetch(&mut self, c: &mut Context<'_>, before: i64) {
@@ -60,8 +80,14 @@ impl Session {
             return;
         };
         let ignores = c.plant == Plant::IgnoresPrefetchedGid;
-        (self.prefetched_gid, self.state) =
-            (if ignores { Gid::ZERO } else { grant.gid }, State::Ready);
+        (self.prefetched_gid, self.state) = (
+            if ignores {
+                Gid::ZERO
+            } else {
+                grant.gid.max(self.prefetched_gid)
+            },
+            State::Ready,
+        );
         if !grant.busy.is_empty() {
             c.check.count("skipped");
             self.plan.retain(|lock| !grant.busy.contains(lock));
