@@ -49,6 +49,12 @@ pub fn missing(locks: impl Iterator<Item = Lock>) -> Vec<bool> {
     with_table(|table| locks.map(|lock| is_missing(table, lock)).collect())
 }
 
+/// Whether one of these locks would still cost a round trip.
+#[must_use]
+pub fn is_any_missing(locks: &[Lock]) -> bool {
+    with_table(|table| locks.iter().any(|lock| is_missing(table, *lock)))
+}
+
 /// Keeps only the locks that would still cost a round trip.
 pub fn keep_missing(locks: &mut Locks) {
     with_table(|table| locks.retain(|lock| is_missing(table, *lock)));
@@ -122,12 +128,12 @@ fn ask_for_at_least(fewest: usize, asker: Asker, mut request: Ahead) -> Result<O
     if !is_on() {
         return Ok(None);
     }
-    let mut seen = BTreeSet::new();
-    request.locks.retain(|lock| seen.insert(*lock));
     let room = with_table(|table| {
         request.locks.retain(|lock| is_missing(table, *lock));
         table.prefetch_room(me()).min(PREFETCH_MAX)
     });
+    let mut seen = BTreeSet::new();
+    request.locks.retain(|lock| seen.insert(*lock));
     let has_overflowed = with(|s| s.transaction.has_overflowed);
     let mut room = if has_overflowed { 0 } else { room };
     for draw in &mut request.draws {

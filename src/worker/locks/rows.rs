@@ -509,7 +509,10 @@ fn acquire(locks: &[Lock], wait_policy: WaitPolicy, keeps: bool) -> Result<Optio
                 rest = &rest[1..];
                 continue;
             }
-            Step::Ask(asked, true) if asked.len() < rest.len() && asks_ahead => {
+            // On the home, a pass over the rest for every few locks would take quadratic time.
+            Step::Ask(asked, true)
+                if asked.len() < rest.len() && asks_ahead && prefetch::is_any_missing(&asked) =>
+            {
                 asks_ahead = false;
                 gid = gid.max(prefetch::ask_for_locks(Asker::Request, rest)?);
                 continue;
