@@ -83,9 +83,12 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         }
     }
     current::check_may_wait()?;
-    let Some(cause) = current::get() else {
+    let Some(mut cause) = current::get() else {
         return Ok(());
     };
+    if group_locks::is_of_catalog(tag) {
+        cause.relation = tag.locktag_field2;
+    }
     let in_trigger = membership::enabled();
     // A session can keep an advisory lock beyond its transaction.
     if in_trigger && kind == sys::LOCKTAG_ADVISORY {

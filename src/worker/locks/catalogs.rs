@@ -11,10 +11,9 @@
 
 use super::objects::{self, can_ask};
 use super::session::with;
-use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
-use crate::pg::{shmem, sys};
+use crate::pg::{shmem, sys, transaction};
 use crate::process::channel::slot;
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode};
 use pgr_core::locks::request::WaitPolicy;
@@ -28,18 +27,32 @@ pub(super) struct Uses {
     /// Whether LOCK TABLE is running.
     in_statement: bool,
     by_statement: bool,
-    for_work: bool,
+    /// The subtransaction that has taken the first lock for another reason.
+    for_work: Option<u32>,
 }
 
 impl Uses {
     pub const NONE: Uses = Uses {
         in_statement: false,
         by_statement: false,
-        for_work: false,
+        for_work: None,
     };
+
+    fn publish(self) {
+        let only_locks = self.by_statement && self.for_work.is_none();
+        slot().only_locks_catalogs.store(only_locks.into(), SeqCst);
+    }
+
+    /// Called when a subtransaction was rolled back.
+    pub fn subtransaction_aborted(&mut self, ended: u32) {
+        self.in_statement = false;
+        if self.for_work.take_if(|first| *first >= ended).is_some() {
+            self.publish();
+        }
+    }
 }
 
-/// Called when LOCK TABLE begins, and when it has ended or failed.
+/// Called when LOCK TABLE begins, and when it has ended without an error.
 pub fn lock_statement(begins: bool) {
     with(|s| s.transaction.catalogs.in_statement = begins);
 }
@@ -90,23 +103,22 @@ pub(super) fn before_lock(tag: &sys::LOCKTAG, lock: Lock, wait_policy: WaitPolic
     Ok(true)
 }
 
-/// Whether a writer of a catalog may wait for other members. Work on this member's own files could
-/// block a helper meanwhile, and a session in the commit gate must stay announced there.
+/// Whether a writer of a catalog may wait for other members. Maintenance could block a helper
+/// meanwhile, and a session in the commit gate must stay announced there.
 fn may_wait() -> bool {
     let announced = slot().backend_state.announced();
-    !objects::is_maintenance()
-        && scope::current() != Scope::Local
-        && announced.is_none_or(|lock| lock.key.id != COMMIT_GATE)
+    !objects::is_maintenance() && announced.is_none_or(|lock| lock.key.id != COMMIT_GATE)
 }
 
 fn note_use(tag: &sys::LOCKTAG, mode: c_int, is_statement: bool) -> Result<()> {
-    let (by_statement, for_work) = with(|s| {
+    let work = (!is_statement).then(transaction::current_subtransaction);
+    let by_statement = with(|s| {
         let uses = &mut s.transaction.catalogs;
         uses.by_statement |= is_statement;
-        uses.for_work |= !is_statement;
-        (uses.by_statement, uses.for_work)
+        uses.for_work = uses.for_work.or(work);
+        uses.publish();
+        uses.by_statement
     });
-    slot().only_locks_catalogs.store((!for_work).into(), SeqCst);
     if by_statement && !is_statement {
         group_locks::await_lockers(tag, mode)?;
     }

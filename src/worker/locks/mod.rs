@@ -65,6 +65,7 @@ pub fn subtransaction_aborted(ended: u32) {
             rows::release(kept);
         }
         with(|s| s.transaction.deferrable.subtransaction_aborted(ended));
+        with(|s| s.transaction.catalogs.subtransaction_aborted(ended));
         turns::subtransaction_aborted();
         objects::subtransaction_aborted();
     }

@@ -444,7 +444,6 @@ pub fn unlocked_all() {
 /// Called when a subtransaction was rolled back. If it had got the group's lock and was still
 /// waiting for the lock manager's, releases the group's.
 pub(super) fn subtransaction_aborted() {
-    catalogs::lock_statement(false);
     if let Some(lock) = with(|s| s.newest.take())
         .filter(|lock| !is_in_lock_manager(*lock) && !outlasts_checks(*lock))
     {

@@ -208,7 +208,11 @@ fn a_locked_catalog_keeps_out_the_writers_of_all_members_and_no_commit() {
     for (n, (lock, change)) in cases.into_iter().enumerate() {
         let change = |name| change.replace("$x", &format!("{name}{n}"));
         let mut earlier = session(&group, 1, &format!("BEGIN; {}", change("earlier")));
-        let mut holder = session(&group, 2, &format!("BEGIN; LOCK {lock}"));
+        let mut holder = session(
+            &group,
+            2,
+            &format!("BEGIN; SAVEPOINT s; REINDEX TABLE pg_am; ROLLBACK TO s; LOCK {lock}"),
+        );
         run(&mut earlier, "UPDATE t SET v = v + 1; COMMIT");
         assert_eq!(number(&mut holder, "SELECT min(v) FROM t"), n as i64 + 1);
         let later = Waiting::begin(&group, group.client(3), &change("later"));
@@ -226,6 +230,11 @@ fn a_locked_catalog_keeps_out_the_writers_of_all_members_and_no_commit() {
     run(&mut first, "ROLLBACK TO s");
     second.ends_with("00000");
     run(&mut first, &format!("LOCK pg_namespace; {create}"));
+
+    run(&mut first, "BEGIN; LOCK pg_class IN SHARE MODE");
+    let truncate = Waiting::begin(&group, group.client(3), "TRUNCATE t");
+    run(&mut first, "COMMIT");
+    truncate.ends_with("00000");
 
     // CREATE ROLE keeps its lock on a shared catalog until it commits.
     run(&mut first, "BEGIN; CREATE ROLE one");
