@@ -227,8 +227,10 @@ pub const LOCKS_IN_SLICE: usize = 4096;
 /// Maximum number of tables and sequences that a member lends at a time, and of each kind that it
 /// borrows.
 pub const LOANS_MAX: usize = 256;
-/// Tables are not lent while other members hold or await more of their keys.
+/// A loan lists at most so many keys that other members hold or await. Filters stand for more.
 pub const LISTED_KEYS_MAX: usize = 16 << 10;
+/// The filters of a member's loans have at most so many words of 64 bits.
+pub const FILTER_WORDS_MAX: usize = 512 << 10;
 /// Number of sequences whose unused values a member keeps for their home.
 pub const SEQUENCE_STOCKS_MAX: usize = 4096;
 /// A member relies on its read lease, and hands out values of sequences, for so long after it has

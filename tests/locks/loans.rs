@@ -115,7 +115,7 @@ fn a_loan_ends_when_its_session_is_done_or_has_many_keys() {
 }
 
 #[test]
-fn nothing_is_lent_against_a_whole_table_or_too_many_keys() {
+fn nothing_is_lent_against_a_whole_table_nor_at_once_against_many_keys() {
     Group::run("no loan", |group| {
         let in_second = |id| Lock::new(SECOND_TABLE, id, Mode::Write);
         assert!((0..=LISTED_KEYS_MAX as u64).all(|id| group.takes(AT_HOME, row(id + 10))));
@@ -271,5 +271,26 @@ fn the_more_keys_others_hold_the_later_a_table_is_fetched() {
         };
         assert_eq!(requests_until_move(SECOND_TABLE), Some(1));
         assert_eq!(requests_until_move(TABLE), Some(7));
+    });
+}
+
+#[test]
+fn beside_many_keys_of_others_each_key_still_has_one_grantor() {
+    Group::run("filter", |group| {
+        assert!((100..100_000).all(|id| group.takes(AT_HOME, row(id))));
+        assert!(group.acquire(OTHER, &[row(99)]));
+        group.wish(BORROWER, TABLE);
+        assert!((1..=3).all(|id| group.acquire(BORROWER, &[row(id)])));
+        group.settle();
+        assert!(!(99..100_000).any(|id| group.takes(BORROWER, row(id))));
+        let (taken, left): (Vec<_>, Vec<_>) =
+            (200_000..202_000).partition(|id| group.takes(BORROWER, row(*id)));
+        assert!((1..30).contains(&left.len()), "{left:?}");
+
+        // The home grants a key that is in the filter by chance, and recalls the loan for others.
+        group.post(OTHER, Group::request(&[row(left[0])]));
+        assert_eq!(group.hops_until_granted(OTHER), 2);
+        assert!(!group.acquire(OTHER, &[row(taken[0])]));
+        assert!(group.release(BORROWER, []) && group.is_granted(OTHER));
     });
 }

@@ -21,6 +21,7 @@ struct Memory {
     lists: Vec<Lists>,
     chains: Vec<u32>,
     records: Vec<Record>,
+    filters: Vec<u64>,
 }
 
 impl Memory {
@@ -31,6 +32,7 @@ impl Memory {
                 lists: vec![Lists::default(); slots],
                 chains: vec![0; (records / 8).next_power_of_two()],
                 records: vec![Record::default(); records],
+                filters: vec![0; records],
             })
         };
         // The head is made on the stack, for which that of a test is too small.
@@ -130,12 +132,14 @@ impl Server for Machine {
             lists,
             chains,
             records,
+            filters,
         } = &mut **self.memory.borrow_mut();
         body(&mut Table {
             head,
             lists,
             chains,
             records,
+            filters,
         })
     }
 

@@ -220,28 +220,23 @@ impl Home {
     }
 
     /// The ids of the keys of a relation that anybody awaits, or that a member other than
-    /// `borrower` holds, in ascending order. `None` if there are more than `limit` such locks.
+    /// `borrower` holds. A key may come several times.
     pub fn keys_in_use(
         &self,
         table: &Table<'_>,
         space: Space,
         borrower: MemberId,
-        limit: usize,
-    ) -> Option<Vec<u64>> {
-        let is_rival = |name: &Name| name.space == space && name.owner.member != borrower;
+    ) -> impl Iterator<Item = u64> {
+        let is_rival = move |name: &Name| name.space == space && name.owner.member != borrower;
         let held = self.holdings.names(..).filter(is_rival);
         let awaited = self.waiters().flat_map(|w| w.request.locks.iter());
-        let mut ids: Vec<u64> = (held.flat_map(|name| self.holdings.keys(name)))
+        (held.flat_map(|name| self.holdings.keys(name)))
             .chain(table.keys_in(space))
-            .chain(awaited.filter(|l| l.key.space == space).map(|l| l.key.id))
-            .take(limit + 1)
-            .collect();
-        if ids.len() > limit {
-            return None;
-        }
-        ids.sort_unstable();
-        ids.dedup();
-        Some(ids)
+            .chain(
+                awaited
+                    .filter(move |l| l.key.space == space)
+                    .map(|l| l.key.id),
+            )
     }
 
     fn waiters(&self) -> impl Iterator<Item = &Waiter> {

@@ -13,6 +13,8 @@ const FRAME_LOCKS: usize = 16 << 10;
 /// No further message is sent while so many locks are sent and not acknowledged. So the release of
 /// a large transaction neither fills the connection nor makes one turn long.
 const WINDOW_LOCKS: usize = 4 * FRAME_LOCKS;
+/// Copying so many words of a filter is as much work as one lock.
+const WORDS_PER_LOCK: usize = 16;
 
 /// A message, or a part of its locks.
 pub(super) struct Slice {
@@ -30,7 +32,7 @@ fn weight(message: &Message) -> usize {
         Message::Report { held, .. } | Message::ReportPart { held, .. } => held.len().max(1),
         Message::Ahead { request, .. } => request.locks.len().max(1),
         Message::Grant { grant, .. } => grant.locks.len().max(1),
-        Message::Loan { loan } => loan.listed.len().max(1),
+        Message::Loan { loan } => (loan.listed.len() + loan.filter_words() / WORDS_PER_LOCK).max(1),
         Message::Return { loan } => loan.held.len().max(1),
         _ => 1,
     }

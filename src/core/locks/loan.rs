@@ -7,11 +7,13 @@
 //! everybody else for them. The loan ends in one of three ways. The borrower returns it, with the
 //! keys that it still holds. Or the home changes, and then the borrower reports those keys like any
 //! others. Or the borrower's fencing token expires, and then its changesets fail.
+//! A filter (`filter.rs`) may stand for a long list. All keys in it then count as listed.
 //!
 //! Why the values of a sequence keep rising: the home hands out none while some are lent. The
 //! borrower hands them out only under its lease, which the home outlasts if the borrower is lost.
 
 use super::ahead::Values;
+use super::filter::{self, Filter};
 use super::key::{Held, Lock, Mode, Space};
 use crate::codec::fields;
 use crate::ids::Gid;
@@ -41,12 +43,20 @@ pub struct Loan {
     pub tables: Vec<Space>,
     /// The ids of their keys that stay with the home.
     pub listed: Vec<u64>,
+    /// Further such keys, for the tables that have too many for that list.
+    pub filters: Vec<Filter>,
     /// All that was done under their other keys is visible with this GID.
     pub gid: Gid,
     /// The next values of the sequences.
     pub values: Vec<Values>,
     /// As in the wish. A later setval makes the values void.
     pub last_set: Gid,
+}
+
+impl Loan {
+    pub(super) fn filter_words(&self) -> usize {
+        self.filters.iter().map(|filter| filter.words.len()).sum()
+    }
 }
 
 /// What a borrower gives back to one home.
@@ -70,6 +80,7 @@ fields!(Wish {
 fields!(Loan {
     tables,
     listed,
+    filters,
     gid,
     values,
     last_set
@@ -147,6 +158,8 @@ pub(super) struct Loans {
     tables: Set<Space, LOANS_MAX>,
     /// The listed keys of all these tables. An id that two of them share only costs a round trip.
     listed: Set<u64, LISTED_KEYS_MAX>,
+    /// The tables that have a filter, each with the bounds of its words in `Table::filters`.
+    filters: Set<(Space, usize, usize), LOANS_MAX>,
     sequences: Set<Borrowed, LOANS_MAX>,
     /// The number of locks that sessions hold, and that their homes don't know of.
     pub unreported: usize,
@@ -172,8 +185,11 @@ impl Loans {
     }
 
     /// Returns false if there is no room for the loan.
-    pub fn borrow(&mut self, loan: &Loan) -> bool {
-        let has_room = loan.tables.len() <= self.tables.room()
+    pub fn borrow(&mut self, loan: &Loan, words: &mut [u64]) -> bool {
+        let mut end = self.filters.all().iter().map(|f| f.2).max().unwrap_or(0);
+        let has_room = loan.filters.len() <= self.filters.room()
+            && end + loan.filter_words() <= words.len()
+            && loan.tables.len() <= self.tables.room()
             && loan.listed.len() <= self.listed.room()
             && loan.values.len() <= self.sequences.room();
         if has_room {
@@ -183,6 +199,12 @@ impl Loans {
             };
             self.tables.extend(&loan.tables);
             self.listed.extend(&loan.listed);
+            for filter in &loan.filters {
+                let start = end;
+                end += filter.words.len();
+                words[start..end].copy_from_slice(&filter.words);
+                self.filters.extend(&[(filter.space, start, end)]);
+            }
             (self.sequences).extend(&Vec::from_iter(loan.values.iter().map(borrowed)));
         }
         has_room
@@ -191,6 +213,7 @@ impl Loans {
     /// Ends all borrowing. Returns the tables, and the values that are left.
     pub fn take_borrowed(&mut self) -> (Vec<Space>, Vec<Values>) {
         self.listed.take();
+        self.filters.take();
         let values = self.sequences.take().iter().map(|one| one.values);
         (self.tables.take().to_vec(), values.collect())
     }
@@ -211,10 +234,14 @@ impl Loans {
 
     /// Whether a session may take a lock without its home. [`Mode::Whole`] must also keep others
     /// from the listed keys, so only the home can grant it.
-    pub fn covers(&self, lock: Lock) -> bool {
+    pub fn covers(&self, lock: Lock, words: &[u64]) -> bool {
+        let has_key = |&(space, start, end): &(Space, usize, usize)| {
+            space == lock.key.space && filter::contains(&words[start..end], lock.key.id)
+        };
         self.tables.contains(lock.key.space)
             && lock.mode != Mode::Whole
             && !self.listed.contains(lock.key.id)
+            && !self.filters.all().iter().any(has_key)
             && !self.is_full()
     }
 

@@ -195,6 +195,8 @@ pub struct Table<'a> {
     pub chains: &'a mut [u32],
     /// The first one is not used.
     pub records: &'a mut [Record],
+    /// The words of the filters of borrowed tables.
+    pub filters: &'a mut [u64],
 }
 
 impl Table<'_> {

@@ -195,6 +195,11 @@ impl Shape {
         (self.lock_records as usize / 16).next_power_of_two()
     }
 
+    /// Only a table that is smaller than any server's has less than all.
+    fn filter_words(self) -> usize {
+        crate::limits::FILTER_WORDS_MAX.min(self.lock_records as usize * 512)
+    }
+
     fn offsets(self) -> Offsets {
         let mut at = 0usize;
         let mut place = |size: usize, align: usize| {
@@ -218,6 +223,7 @@ impl Shape {
             size_of::<Lists>() * self.slots as usize,
             size_of::<u32>() * self.lock_chains(),
             size_of::<Record>() * self.lock_records as usize,
+            size_of::<u64>() * self.filter_words(),
         ]
         .map(|size| place(size, 8));
         let answers = place(size_of::<Answers>(), align_of::<Answers>());
@@ -253,8 +259,8 @@ struct Offsets {
     dirty: usize,
     lists: usize,
     meta: usize,
-    /// The four parts of a [`Table`].
-    locks: [usize; 4],
+    /// The five parts of a [`Table`].
+    locks: [usize; 5],
     answers: usize,
     data: usize,
     end: usize,
@@ -372,12 +378,14 @@ impl Shared {
         use std::slice::from_raw_parts_mut as slice;
         // SAFETY: `offsets` places the parts apart from each other; the caller's promise.
         unsafe {
-            let [head, lists, chains, records] = self.offsets.locks.map(|at| self.base.add(at));
+            let [head, lists, chains, records, filters] =
+                self.offsets.locks.map(|at| self.base.add(at));
             Table {
                 head: &mut *head.cast(),
                 lists: slice(lists.cast(), self.shape.slots as usize),
                 chains: slice(chains.cast(), self.shape.lock_chains()),
                 records: slice(records.cast(), self.shape.lock_records as usize),
+                filters: slice(filters.cast(), self.shape.filter_words()),
             }
         }
     }

@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A request of the client that has made this many round trips in one transaction asks for homes to
-/// move to its member. Loans leave so many only where they can't help, as beside a large load.
+/// move to its member. Loans leave so many only where they can't help, as for rows of others.
 const FETCH_TRIPS: u32 = 64;
 /// A round trip after so many uses of a loan only renews it, and does not count for that.
 const GOOD_USES: u32 = 16;

@@ -160,6 +160,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let loan = Loan {
         tables: vec![lock.key.space],
         listed: vec![lock.key.id],
+        filters: vec![Default::default()],
         values: vec![Default::default()],
         ..Loan::default()
     };

@@ -243,11 +243,46 @@ fn a_borrower_leaves_a_short_sequence_its_small_stock() {
     assert_eq!(number(&mut client, "SELECT last_value FROM short"), 32);
 }
 
+/// The round trips of a batch in which a statement ends with each number from 1 to 1,000.
+fn trips_of_batch(group: &TestGroup, member: usize, statement: &str) -> i64 {
+    let (mut wire, before) = (Session::connect(group, member), group.row_trips(member));
+    for id in 1..=1000 {
+        wire.run(&format!("{statement} {id}"));
+    }
+    wire.sync().send();
+    loop {
+        match wire.answer() {
+            Answer::Ready(_) => return group.row_trips(member) - before,
+            error @ Answer::Error(..) => panic!("{error:?}"),
+            _ => {}
+        }
+    }
+}
+
 #[test]
-fn a_batch_fetches_the_home_of_a_table_that_cannot_be_lent() {
-    let group = with_home("loans-fetch", TABLES);
-    let load = "BEGIN; INSERT INTO users SELECT generate_series(2001, 22000)";
+fn batches_borrow_a_table_beside_a_large_load() {
+    let group = with_home("loans-load", TABLES);
+    let load = "BEGIN; INSERT INTO users SELECT generate_series(2001, 42000)";
     let mut loader = session(&group, 1, load);
+    let update = "UPDATE users SET n = n + 1 WHERE id =";
+    let trips = [2, 3, 2].map(|member| trips_of_batch(&group, member, update));
+    assert!(trips.iter().all(|trips| *trips < 64), "{trips:?}");
+    let duplicate = after_loop("INSERT INTO users VALUES (2001)");
+    let duplicate = Waiting::begin(&group, group.client(AWAY), &duplicate);
+    run(&mut loader, "COMMIT");
+    assert_eq!(
+        number(
+            &mut duplicate.ends_with("23505"),
+            "SELECT sum(n) FROM users"
+        ),
+        3000
+    );
+}
+
+#[test]
+fn a_batch_fetches_the_home_of_rows_that_it_shares_with_another_member() {
+    let group = with_home("loans-fetch", TABLES);
+    let _holder = session(&group, 1, "BEGIN; SELECT FROM users FOR KEY SHARE");
     for member in 1..=3 {
         let mut client = session(
             &group,
@@ -256,25 +291,8 @@ fn a_batch_fetches_the_home_of_a_table_that_cannot_be_lent() {
         );
         run(&mut client, "SELECT pg_reload_conf()");
     }
-    let (mut wire, before) = (Session::connect(&group, AWAY), group.row_trips(AWAY));
-    for id in 1..=1000 {
-        wire.run(&format!("UPDATE users SET n = n + 1 WHERE id = {id}"));
-    }
-    wire.sync().send();
-    while !matches!(wire.answer(), Answer::Ready(_)) {}
-    let trips = group.row_trips(AWAY) - before;
-    assert!((64..900).contains(&trips), "{trips} round trips");
-    let duplicate = Waiting::begin(
-        &group,
-        group.client(AWAY),
-        "INSERT INTO users VALUES (2001)",
-    );
-    run(&mut loader, "COMMIT");
-    assert_eq!(
-        number(
-            &mut duplicate.ends_with("23505"),
-            "SELECT sum(n) FROM users"
-        ),
-        1000
-    );
+    // The coordinators may not have read the setting during the first batch.
+    let trips =
+        [(); 3].map(|()| trips_of_batch(&group, AWAY, "UPDATE users SET n = n + 1 WHERE id ="));
+    assert!(trips[0] >= 64 && trips[2] < 64, "{trips:?}");
 }

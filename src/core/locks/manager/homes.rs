@@ -156,7 +156,7 @@ impl<S: Server> Manager<S> {
     }
 
     /// The most locks that the other members would report to `heir`, if it became the home.
-    fn keys_to_learn(&self, space: Space, heir: MemberId) -> usize {
+    pub(super) fn keys_to_learn(&self, space: Space, heir: MemberId) -> usize {
         // Sessions wait while the table is read, so the many keys of a load are not counted.
         let own = self.server.with_table(|table| {
             match table.keys_in(space).take(STAYING_KEYS + 1).count() {

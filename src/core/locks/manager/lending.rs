@@ -6,7 +6,8 @@
 
 use super::Manager;
 use crate::ids::MemberId;
-use crate::limits::{LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};
+use crate::limits::{FILTER_WORDS_MAX, LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};
+use crate::locks::filter::{self, Filter};
 use crate::locks::frame::Message;
 use crate::locks::key::{Held, Key, Owner, Space};
 use crate::locks::loan::{Loan, Return, Wish};
@@ -16,13 +17,37 @@ use std::time::Duration;
 
 /// The longest turn of the home's own sessions, however long a loan has delayed them.
 const OWN_TURN_MAX: Duration = Duration::from_millis(500);
+/// A filter takes time to make and to send. So a table gets one only after one wish for every so
+/// many of its keys, and a session with few rows ends before that.
+const KEYS_PER_WISH: usize = 64 << 10;
+/// That count begins anew after so many ticks without a wish.
+const CROWDED_TICKS: u32 = 20;
 
 /// A table or sequence that is lent.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Lent {
     borrower: MemberId,
     /// The ids of the keys that stay with the home, in ascending order.
     listed: Vec<u64>,
+    /// The words of a filter that stands for that list, if there is one.
+    filter: Vec<u64>,
+}
+
+impl Lent {
+    fn stays(&self, id: u64) -> bool {
+        // The whole relation may be in a filter by chance.
+        self.listed.binary_search(&id).is_ok()
+            || id != Key::whole(Space::DEFAULT).id && filter::contains(&self.filter, id)
+    }
+}
+
+/// A table with too many keys for a list.
+#[derive(Debug)]
+struct Crowded {
+    /// The wishes that are still to be turned down.
+    wishes: usize,
+    /// Ticks since the last one.
+    ticks: u32,
 }
 
 #[derive(Debug)]
@@ -43,6 +68,7 @@ pub(super) struct State {
     own_turns: BTreeMap<Space, Duration>,
     /// The tables that could not be lent in this tick. Finding that out may take long.
     refused: BTreeSet<Space>,
+    crowded: BTreeMap<Space, Crowded>,
     /// When each member has last had its turn.
     last_turns: BTreeMap<MemberId, Duration>,
 }
@@ -54,6 +80,16 @@ impl State {
 
     pub fn tick(&mut self) {
         self.refused.clear();
+        self.crowded.retain(|_, crowded| {
+            crowded.ticks += 1;
+            crowded.ticks < CROWDED_TICKS
+        });
+    }
+
+    /// The most words of a member's next filter. Half of its room stays for further tables.
+    fn filter_room(&self, borrower: MemberId) -> usize {
+        let own = self.lent.values().filter(|lent| lent.borrower == borrower);
+        (FILTER_WORDS_MAX - own.map(|lent| lent.filter.len()).sum::<usize>()) / 2
     }
 
     /// The member that has borrowed a space.
@@ -65,8 +101,7 @@ impl State {
     /// relation and a sequence count as keys that are not listed.
     pub fn in_way(&self, member: MemberId, key: Key) -> Option<MemberId> {
         let lent = self.lent.get(&key.space)?;
-        (lent.borrower != member && lent.listed.binary_search(&key.id).is_err())
-            .then_some(lent.borrower)
+        (lent.borrower != member && !lent.stays(key.id)).then_some(lent.borrower)
     }
 }
 
@@ -166,25 +201,63 @@ impl<S: Server> Manager<S> {
         if !self.may_lend(space) || self.lending.refused.contains(&space) {
             return;
         }
-        let room = LISTED_KEYS_MAX - loan.listed.len();
+        if let Some(crowded) = self
+            .lending
+            .crowded
+            .get_mut(&space)
+            .filter(|c| c.wishes > 0)
+        {
+            (crowded.wishes, crowded.ticks) = (crowded.wishes - 1, 0);
+            return;
+        }
+        let is_crowded = self.lending.crowded.remove(&space).is_some();
+        let mut filter = None;
+        if is_crowded {
+            let room = self.lending.filter_room(borrower);
+            filter = Filter::new(space, self.keys_to_learn(space, borrower), room);
+        }
+        let (room, mut listed) = (LISTED_KEYS_MAX - loan.listed.len(), Vec::new());
         // This member's sessions must take no key between the list and the loan.
-        let found = self.server.with_table(|table| {
-            let listed = self.home.keys_in_use(table, space, borrower, room)?;
-            // Whoever has the whole relation does not record its keys.
-            if listed.first() == Some(&Key::whole(space).id) {
-                return None;
-            }
-            table.loans_mut().lend(space);
-            Some((listed, table.last_gid_in(space)))
+        let gid = self.server.with_table(|table| {
+            let has_all = self.home.keys_in_use(table, space, borrower).all(|id| {
+                match &mut filter {
+                    Some(filter) => filter.insert(id),
+                    None => listed.push(id),
+                }
+                // Whoever has the whole relation does not record its keys.
+                id != Key::whole(space).id && listed.len() <= room
+            });
+            has_all.then(|| {
+                table.loans_mut().lend(space);
+                table.last_gid_in(space)
+            })
         });
-        let Some((listed, gid)) = found else {
-            self.lending.refused.insert(space);
+        let Some(gid) = gid else {
+            if listed.len() > room && !is_crowded {
+                let wishes = self.keys_to_learn(space, borrower) / KEYS_PER_WISH;
+                self.lending
+                    .crowded
+                    .insert(space, Crowded { wishes, ticks: 0 });
+            } else {
+                self.lending.refused.insert(space);
+            }
             return;
         };
+        listed.sort_unstable();
+        listed.dedup();
         loan.tables.push(space);
         loan.listed.extend(&listed);
+        loan.filters.extend(filter.clone());
         loan.gid = loan.gid.max(gid);
-        self.lending.lent.insert(space, Lent { borrower, listed });
+        let filter = filter.unwrap_or_default().words;
+        self.lending.lent.insert(
+            space,
+            Lent {
+                borrower,
+                listed,
+                filter,
+            },
+        );
     }
 
     fn lend_values(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
@@ -204,8 +277,13 @@ impl<S: Server> Manager<S> {
         });
         if let Some(values) = values {
             loan.values.push(values);
-            let listed = Vec::new();
-            self.lending.lent.insert(space, Lent { borrower, listed });
+            self.lending.lent.insert(
+                space,
+                Lent {
+                    borrower,
+                    ..Lent::default()
+                },
+            );
         }
     }
 

@@ -28,7 +28,7 @@ impl Table<'_> {
     /// Whether a loan lets a session take this lock by itself.
     #[must_use]
     pub fn has_loan_for(&self, lock: Lock) -> bool {
-        self.head.loans.covers(lock)
+        self.head.loans.covers(lock, self.filters)
     }
 
     /// Whether this member has borrowed values of a sequence, and some are left.
@@ -109,7 +109,7 @@ impl Table<'_> {
         for table in &loan.tables {
             self.raise_floor_in(*table, loan.gid);
         }
-        self.head.loans.borrow(loan)
+        self.head.loans.borrow(loan, self.filters)
     }
 
     /// Ends all loans that this member has got. From now on, their homes count as told of the locks
