@@ -12,7 +12,7 @@ use pgr_core::codec::Codec;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::key::{Lock, Mode, Owner};
 use pgr_core::locks::request::Question;
-use pgr_core::locks::survey::{Activity, Edge, Findings, Login, Scope};
+use pgr_core::locks::survey::{Activity, Edge, Findings, Login, PREPARED_SLOT, Scope};
 use pgr_core::mode::Release;
 use pgr_core::shmem::SlotNo;
 use std::cell::Cell;
@@ -197,7 +197,10 @@ pub unsafe fn add_blockers(pid: i32, found: *mut *mut sys::Datum, count: *mut c_
         .iter()
         .filter(|e| is_it(e.waiter) && !(is_local && e.is_local() && e.is_within_member()));
     let blockers: BTreeSet<i32> = edges
-        .filter_map(|e| shown_pid(&findings, e.blocker))
+        .filter_map(|e| match e.blocker.slot {
+            PREPARED_SLOT => Some(0),
+            _ => shown_pid(&findings, e.blocker),
+        })
         .collect();
     // SAFETY: by the caller.
     let add =

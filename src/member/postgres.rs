@@ -11,7 +11,7 @@ use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::locks::lock_state::{BackendLockState, SharedLockState};
 use pgr_core::locks::server::{Exported, Server, Transaction};
-use pgr_core::locks::survey::{Activity, Login};
+use pgr_core::locks::survey::{Activity, Login, PREPARED_SLOT};
 use pgr_core::locks::table::Table;
 use pgr_core::mode::Release;
 use pgr_core::replica;
@@ -171,6 +171,7 @@ impl Server for Postgres {
                     continue;
                 }
                 let (since, pids) = group_locks::blocking_pids(*slot)?;
+                waits.extend(pids.contains(&0).then_some((*slot, since, PREPARED_SLOT)));
                 let leader = self.leader(*slot);
                 if leader != *slot && (since != 0 || self.backend_state(*slot).is_waiting()) {
                     waits.push((leader, 0, *slot));

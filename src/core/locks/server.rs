@@ -55,7 +55,7 @@ pub trait Server {
     /// The slot for which a parallel worker works; any other slot itself.
     fn leader(&self, slot: u32) -> u32;
     /// The waits in PostgreSQL's lock manager: the slot, when it began to wait, and a slot in its
-    /// way.
+    /// way, which may be [`PREPARED_SLOT`](super::survey::PREPARED_SLOT).
     fn local_waits(&self) -> Vec<(u32, u64, u32)>;
     /// The slots that have a session, with their processes.
     fn processes(&self) -> Vec<(u32, i32)>;

@@ -90,6 +90,9 @@ fields!(Activity {
     columns
 });
 
+/// The slot of a blocker that is a prepared transaction. It has no process, and waits for nobody.
+pub const PREPARED_SLOT: u32 = u32::MAX;
+
 /// One session waits for another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Edge {

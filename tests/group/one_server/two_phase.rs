@@ -264,3 +264,18 @@ fn transfers_to_a_stock_server_keep_their_sum_while_members_are_killed() {
     );
     group.assert_identical();
 }
+
+#[test]
+fn every_member_shows_it_as_the_blocker_of_sessions_and_of_their_work_elsewhere() {
+    let group = whole("2pc-blocker", 3, ROOM, INIT);
+    for statement in ["DELETE FROM t WHERE id = 1", "REINDEX TABLE CONCURRENTLY t"] {
+        prepare(&group, 2, "a", "SELECT FROM t FOR KEY SHARE");
+        let mut client = group.client(1);
+        let pid = number(&mut client, "SELECT pg_backend_pid()");
+        let waiter = std::thread::spawn(move || run(&mut client, statement));
+        let is_shown = format!("SELECT (0 = ANY (pg_blocking_pids({pid})))::int4");
+        (1..=3).for_each(|member| super::await_any(&mut group.client(member), &is_shown));
+        run(&mut group.client(3), "COMMIT PREPARED 'a'");
+        waiter.join().expect("a session");
+    }
+}

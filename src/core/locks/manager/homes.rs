@@ -119,7 +119,7 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Asks for a home to move here, because a session has taken one more of many round trips to it.
+    /// Asks for a home to move here, because a session keeps taking round trips to it.
     pub(super) fn fetch(&mut self, space: Space) {
         let home = self.directory.home(space).member;
         if home == self.me || !space.is_relation() || self.around.leaves_homes {

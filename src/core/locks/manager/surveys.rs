@@ -11,7 +11,7 @@ use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Owner, Space};
 use crate::locks::request::{self, Answer, WaitPolicy};
 use crate::locks::server::Server;
-use crate::locks::survey::{Activity, Edge, Findings, LockWait, Scope};
+use crate::locks::survey::{Activity, Edge, Findings, LockWait, PREPARED_SLOT, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a cycle is surveyed again while some member lags.
@@ -197,7 +197,7 @@ impl<S: Server> Manager<S> {
         edges.retain(|edge| edge.held == Lock::default());
         self.edges_behind_remote_locks(&mut edges);
         let mut wanted: BTreeSet<_> = edges.iter().map(|e| (e.blocker, e.wanted)).collect();
-        for edge in &own.edges {
+        for edge in own.edges.iter().filter(|e| e.blocker.slot != PREPARED_SLOT) {
             let held = own.held.iter().filter(|(owner, _)| *owner == edge.waiter);
             let tried = held.take(STRONG_LOCKS_MAX);
             wanted.extend(tried.map(|(_, lock)| (edge.blocker, *lock)));
