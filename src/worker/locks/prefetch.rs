@@ -77,8 +77,8 @@ pub fn ask(asker: Asker, request: Ahead) -> Result<Option<Grant>> {
     ask_for_at_least(2, asker, request)
 }
 
-/// Like [`ask`], for a statement that wants all its locks before it uses one. So it also prefetches
-/// those that a loan covers, because the loan may end at any time.
+/// Like [`ask()`], for a statement that wants all its locks before it uses one. So it also
+/// prefetches those that a loan covers, because the loan may end at any time.
 pub fn ask_for_all(asker: Asker, request: Ahead) -> Result<Option<Grant>> {
     let locks = request.locks.clone();
     if locks.len() < 2 {
