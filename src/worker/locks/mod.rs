@@ -66,6 +66,7 @@ pub fn subtransaction_aborted(ended: u32) {
         }
         with(|s| s.transaction.deferrable.subtransaction_aborted(ended));
         with(|s| s.transaction.catalogs.subtransaction_aborted(ended));
+        with(|s| s.transaction.advisory.retain(|_, first| *first < ended));
         turns::subtransaction_aborted();
         objects::subtransaction_aborted();
     }
@@ -75,7 +76,7 @@ pub fn subtransaction_aborted(ended: u32) {
 pub fn advisory_of_transaction() -> Vec<Lock> {
     let asked = with(|s| s.transaction.advisory.clone());
     asked
-        .into_iter()
+        .into_keys()
         .filter(|lock| objects::is_in_lock_manager(*lock))
         .collect()
 }

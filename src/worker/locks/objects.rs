@@ -79,10 +79,17 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         }
         Ok(true)
     } else if is_advisory {
-        if !is_session {
-            with(|s| s.transaction.advisory.insert(lock));
-        }
-        Ok(is_held(tag, mode) || acquire_advisory(lock, wait_policy)?)
+        let (has_it, subtransaction) = (is_held(tag, mode), transaction::current_subtransaction());
+        with(|s| {
+            // An earlier attempt may have failed.
+            if !has_it {
+                s.transaction.advisory.remove(&lock);
+            }
+            if !is_session {
+                s.transaction.advisory.entry(lock).or_insert(subtransaction);
+            }
+        });
+        Ok(has_it || acquire_advisory(lock, wait_policy)?)
     } else if lock.mode.is_weak() {
         Ok(passes_prepared(lock, waits)?
             && weak(lock.as_remote_lock(), wait_policy, || is_held(tag, mode))?)

@@ -131,8 +131,9 @@ pub(super) struct Transaction {
     pub(super) has_twins: bool,
     /// Its values of deferrable unique indexes.
     pub(super) deferrable: deferrable::Values,
-    /// The advisory locks that it has asked for, and that end with it.
-    pub(super) advisory: BTreeSet<Lock>,
+    /// The advisory locks that it has asked for, and that end with it. Each has the subtransaction
+    /// that has asked first.
+    pub(super) advisory: BTreeMap<Lock, u32>,
     pub(super) catalogs: catalogs::Uses,
 }
 
@@ -150,7 +151,7 @@ impl Transaction {
             turns: BTreeMap::new(),
             has_twins: false,
             deferrable: deferrable::Values::new(),
-            advisory: BTreeSet::new(),
+            advisory: BTreeMap::new(),
             catalogs: catalogs::Uses::NONE,
         }
     }

@@ -279,3 +279,21 @@ fn every_member_shows_it_as_the_blocker_of_sessions_and_of_their_work_elsewhere(
         waiter.join().expect("a session");
     }
 }
+
+#[test]
+fn it_takes_no_advisory_lock_that_only_its_session_has() {
+    let group = whole("2pc-advisory", 3, ROOM, INIT);
+    let mut other = session(&group, 3, "SELECT pg_advisory_lock(1)");
+    let mut client = session(&group, 2, "BEGIN; SELECT pg_try_advisory_xact_lock(1)");
+    run(&mut other, "SELECT pg_advisory_unlock(1)");
+    run(
+        &mut client,
+        "SELECT pg_advisory_lock(1), pg_advisory_lock(2), pg_advisory_xact_lock(3);
+        SAVEPOINT s; SELECT pg_advisory_xact_lock(2), pg_advisory_xact_lock(3); ROLLBACK TO s;
+        PREPARE TRANSACTION 'a'",
+    );
+    run(&mut client, "SELECT pg_advisory_unlock_all()");
+    let free = "SELECT array_agg(pg_try_advisory_lock(n)) FROM generate_series(1, 3) n";
+    assert_eq!(super::text(&mut other, free), "{t,t,f}");
+    run(&mut other, "COMMIT PREPARED 'a'");
+}
