@@ -287,7 +287,11 @@ impl<'a> Difference<'a> {
                 .is_some_and(|sql| has_any(&[sql], ROW_LOCKS))
                 && status.is_some_and(|status| status.to_string() == "returns []")
         };
-        self.last().for_tables.contains(&self.session)
+        // This statement waits for the transactions that have the table, and not for its lock.
+        let awaits_lockers = self
+            .statement()
+            .contains("DETACH PARTITION high CONCURRENTLY");
+        (self.last().for_tables.contains(&self.session) || awaits_lockers)
             && (self.last().has_prepared_reader
                 || self.has_run("PREPARE TRANSACTION") && self.turns.iter().any(has_locked_nothing))
     }
