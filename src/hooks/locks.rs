@@ -5,7 +5,7 @@ use crate::apply::blocked;
 use crate::capture::row_locks::Use;
 use crate::commands::lock_waits;
 use crate::member::cancels;
-use crate::pg::group_locks::{Contended, Place};
+use crate::pg::group_locks::{Contended, Place, is_of_catalog};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
@@ -39,7 +39,10 @@ extern "C" fn pgr_do_lock(
     is_session: bool,
     dont_wait: bool,
 ) -> bool {
-    boundary(|| objects::before_lock(tag, mode, is_session, !dont_wait))
+    boundary(|| match is_of_catalog(tag) {
+        true => catalogs::before_lock(tag, mode, !dont_wait),
+        false => objects::before_lock(tag, mode, is_session, !dont_wait),
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -61,7 +64,10 @@ extern "C" fn pgr_do_meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> bool
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_unlocked(tag: &sys::LOCKTAG, mode: c_int) {
-    boundary_nofail(|| objects::unlocked(tag, mode));
+    boundary_nofail(|| match is_of_catalog(tag) {
+        true => catalogs::unlocked(tag, mode),
+        false => objects::unlocked(tag, mode),
+    });
 }
 
 #[unsafe(no_mangle)]

@@ -9,48 +9,18 @@
 //! lock on a catalog for any other reason, as for REINDEX, helpers pass none of its locks any more,
 //! and it waits for those that have.
 
+use super::ask;
 use super::objects::{self, can_ask};
 use super::session::with;
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
 use crate::pg::{shmem, sys, transaction};
-use crate::process::channel::slot;
+use crate::process::channel::{self, slot};
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode};
 use pgr_core::locks::request::WaitPolicy;
+use pgr_core::session::phase::Phase;
 use pgr_core::shmem::part::Part;
 use std::ffi::c_int;
-use std::sync::atomic::Ordering::SeqCst;
-
-/// What a transaction has taken strong locks on catalogs for.
-#[derive(Clone, Copy)]
-pub(super) struct Uses {
-    /// Whether LOCK TABLE is running.
-    in_statement: bool,
-    by_statement: bool,
-    /// The subtransaction that has taken the first lock for another reason.
-    for_work: Option<u32>,
-}
-
-impl Uses {
-    pub const NONE: Uses = Uses {
-        in_statement: false,
-        by_statement: false,
-        for_work: None,
-    };
-
-    fn publish(self) {
-        let only_locks = self.by_statement && self.for_work.is_none();
-        slot().only_locks_catalogs.store(only_locks.into(), SeqCst);
-    }
-
-    /// Called when a subtransaction was rolled back.
-    pub fn subtransaction_aborted(&mut self, ended: u32) {
-        self.in_statement = false;
-        if self.for_work.take_if(|first| *first >= ended).is_some() {
-            self.publish();
-        }
-    }
-}
 
 /// Called when LOCK TABLE begins, and when it has ended without an error.
 pub fn lock_statement(begins: bool) {
@@ -68,29 +38,30 @@ fn of_group(lock: Lock) -> Lock {
     }
 }
 
-/// Does the work of [`objects::before_lock`] for a catalog.
-pub(super) fn before_lock(tag: &sys::LOCKTAG, lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
-    if slot().part() != Some(Part::Session) {
+/// Like [`objects::before_lock`], for a catalog.
+pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, waits: bool) -> Result<bool> {
+    let is_open = || channel::phase() == Phase::Open && slot().part() == Some(Part::Session);
+    let Some(lock) = objects::lock_of(tag, mode).filter(|_| is_open()) else {
         return Ok(true);
-    }
-    let mode = lock.mode.lock_number();
+    };
+    let wait_policy = objects::wait_policy(waits);
     let asks = shmem::lock_state().mode().locks_catalogs() && can_ask();
-    let waits = asks && may_wait();
+    let yields = asks && may_wait();
     let pass = |weak| {
         let lock = Lock { mode: weak, ..lock }.as_remote_lock();
         objects::pass(lock, wait_policy, false, || is_held(tag, mode))
     };
     if lock.mode.is_weak() {
-        return Ok(!waits || pass(lock.mode)?);
+        return Ok(!yields || pass(lock.mode)?);
     }
     // CREATE COLLATION takes this mode as LOCK TABLE would, only to keep other writers out.
-    let is_statement = waits && lock.mode == Mode::ShareRowExclusive
+    let is_statement = yields && lock.mode == Mode::ShareRowExclusive
         || asks && with(|s| s.transaction.catalogs.in_statement);
     if is_statement {
         if !objects::strong(of_group(lock), wait_policy)? {
             return Ok(false);
         }
-    } else if waits {
+    } else if yields {
         if !pass(Mode::RowExclusive)? {
             return Ok(false);
         }
@@ -111,33 +82,29 @@ fn may_wait() -> bool {
 }
 
 fn note_use(tag: &sys::LOCKTAG, mode: c_int, is_statement: bool) -> Result<()> {
-    let work = (!is_statement).then(transaction::current_subtransaction);
-    let by_statement = with(|s| {
-        let uses = &mut s.transaction.catalogs;
-        uses.by_statement |= is_statement;
-        uses.for_work = uses.for_work.or(work);
-        uses.publish();
-        uses.by_statement
-    });
-    if by_statement && !is_statement {
+    let subtransaction = transaction::current_subtransaction();
+    if is_statement {
+        with(|s| s.transaction.catalogs.add_statement());
+    } else if with(|s| s.transaction.catalogs.add_work(subtransaction)) {
         group_locks::await_lockers(tag, mode)?;
     }
     Ok(())
 }
 
-/// Whether the session has a lock on a catalog for which this one of the group stands.
-pub(super) fn is_in_lock_manager(tag: &sys::LOCKTAG, mode: Mode) -> bool {
-    is_held(tag, mode.lock_number())
-        || mode == Mode::Exclusive && is_held(tag, Mode::AccessExclusive.lock_number())
-}
-
-/// Called when the lock manager has released a lock on a catalog. Returns whether the session has
-/// released the group's with it.
-pub(super) fn unlocked(tag: &sys::LOCKTAG, lock: Lock) -> bool {
-    let lock = of_group(lock);
-    let ends = with(|s| s.objects.contains(&lock)) && !is_in_lock_manager(tag, lock.mode);
-    if ends {
-        objects::release(lock);
+/// Like [`objects::unlocked`], for a catalog. A schema change releases many such locks, so only the
+/// end of one of the group's waits for other members.
+pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
+    let Some(lock) = objects::lock_of(tag, mode).map(of_group) else {
+        return;
+    };
+    if with(|s| s.objects.contains(&lock)) && !objects::is_in_lock_manager(lock) {
+        return objects::unlocked(tag, lock.mode.lock_number());
     }
-    ends
+    let state = &slot().backend_state;
+    if state.announced() == Some(lock.as_remote_lock()) {
+        state.withdraw();
+    }
+    if state.take_watch() {
+        ask::wake_manager();
+    }
 }

@@ -6,6 +6,7 @@
 
 mod advisory;
 pub mod ask;
+mod catalog_uses;
 pub mod catalogs;
 pub mod commit;
 mod deferrable;

@@ -6,7 +6,7 @@ use super::ask::{self, Outcome};
 use super::session::{
     Asker, Cover, FENCING_TOKEN_WAIT, await_fencing_token, begin, check_alone, takes_part, with,
 };
-use super::{catalogs, prefetch, prepared};
+use super::{prefetch, prepared};
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
@@ -34,7 +34,7 @@ thread_local! {
     static UNLOCKS_ALL: Cell<bool> = const { Cell::new(false) };
 }
 
-fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
+pub(super) fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
     let lock = (group_locks::has_key(tag, backend::database()) && takes_part()).then(|| Lock {
         key: group_locks::key_of(tag, databases::number(backend::database())),
         mode: Mode::of_lock(mode),
@@ -48,6 +48,14 @@ fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
     (!is_database(lock) || is_shared()).then_some(lock)
 }
 
+pub(super) fn wait_policy(waits: bool) -> WaitPolicy {
+    if waits {
+        WaitPolicy::Wait {}
+    } else {
+        WaitPolicy::Try {}
+    }
+}
+
 fn is_database(lock: Lock) -> bool {
     lock.key.space.is(Space::OBJECTS) && lock.key.is_database()
 }
@@ -58,14 +66,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
     let Some(lock) = lock_of(tag, mode).filter(|_| channel::phase() == Phase::Open) else {
         return Ok(true);
     };
-    let wait_policy = if waits {
-        WaitPolicy::Wait {}
-    } else {
-        WaitPolicy::Try {}
-    };
-    if group_locks::is_of_catalog(tag) {
-        return catalogs::before_lock(tag, lock, wait_policy);
-    }
+    let wait_policy = wait_policy(waits);
     if let Some(part) = slot().part().filter(|part| *part != Part::Session) {
         return beside_sessions(part, tag, lock, wait_policy);
     }
@@ -394,15 +395,12 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     if slot().backend_state.announced() == Some(lock.as_remote_lock()) {
         slot().backend_state.withdraw();
     }
-    let mut may_flush = true;
-    if group_locks::is_of_catalog(tag) {
-        may_flush = catalogs::unlocked(tag, lock);
-    } else if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
+    if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
         release(lock);
     }
     // `flush` may wait for an answer, and a certified transaction must not read its queue of
     // messages. It tells the group's lock manager of the release when it ends.
-    if may_flush && channel::phase() == Phase::Open {
+    if channel::phase() == Phase::Open {
         if !UNLOCKS_ALL.get() {
             ask::flush();
         }
@@ -428,12 +426,12 @@ fn outlasts_checks(lock: Lock) -> bool {
 }
 
 pub(super) fn is_in_lock_manager(Lock { key, mode }: Lock) -> bool {
-    group_locks::tag_of(key, backend::database()).is_some_and(
-        |tag| match group_locks::is_of_catalog(&tag) {
-            true => catalogs::is_in_lock_manager(&tag, mode),
-            false => is_held(&tag, mode.lock_number()),
-        },
-    )
+    group_locks::tag_of(key, backend::database()).is_some_and(|tag| {
+        // On a catalog, the group's EXCLUSIVE also stands for ACCESS EXCLUSIVE.
+        let may_be_stronger = mode == Mode::Exclusive && group_locks::is_of_catalog(&tag);
+        is_held(&tag, mode.lock_number())
+            || may_be_stronger && is_held(&tag, Mode::AccessExclusive.lock_number())
+    })
 }
 
 /// Called when the lock manager has released many locks, as at the end of a transaction.

@@ -1,7 +1,7 @@
 //! The locks that a session has from the group, and the fencing token under which it has them.
 
 use super::advisory::{self, end_if_lost};
-use super::{catalogs, deferrable};
+use super::{catalog_uses, deferrable};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::Query;
@@ -134,7 +134,7 @@ pub(super) struct Transaction {
     /// The advisory locks that it has asked for, and that end with it. Each has the subtransaction
     /// that has asked first.
     pub(super) advisory: BTreeMap<Lock, u32>,
-    pub(super) catalogs: catalogs::Uses,
+    pub(super) catalogs: catalog_uses::Uses,
 }
 
 impl Transaction {
@@ -152,7 +152,7 @@ impl Transaction {
             has_twins: false,
             deferrable: deferrable::Values::new(),
             advisory: BTreeMap::new(),
-            catalogs: catalogs::Uses::NONE,
+            catalogs: catalog_uses::Uses::NONE,
         }
     }
 
