@@ -31,8 +31,11 @@ thread_local! {
     static SIGNALLED: Cell<Option<i32>> = const { Cell::new(None) };
 }
 
-/// The PID by which functions of this member know a session.
+/// The PID by which functions of this member know a session; 0 for a prepared transaction.
 fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
+    if owner.slot == PREPARED_SLOT {
+        return Some(0);
+    }
     let pid = findings.pid(owner)?;
     Some(if owner.member == shmem::group().me() {
         pids::shown(pid)
@@ -67,6 +70,9 @@ pub unsafe fn waits(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         .filter(|e| shown.insert((e.waiter, e.blocker)))
     {
         let session = |owner: Owner| {
+            if owner.slot == PREPARED_SLOT {
+                return Some([some(owner.member), some(0), some(0)]);
+            }
             let pid = findings.pid(owner)?;
             let of_group = pids::of_group(owner.member, pid);
             let pid = if pids::shows_group() { of_group } else { pid };
@@ -197,10 +203,7 @@ pub unsafe fn add_blockers(pid: i32, found: *mut *mut sys::Datum, count: *mut c_
         .iter()
         .filter(|e| is_it(e.waiter) && !(is_local && e.is_local() && e.is_within_member()));
     let blockers: BTreeSet<i32> = edges
-        .filter_map(|e| match e.blocker.slot {
-            PREPARED_SLOT => Some(0),
-            _ => shown_pid(&findings, e.blocker),
-        })
+        .filter_map(|e| shown_pid(&findings, e.blocker))
         .collect();
     // SAFETY: by the caller.
     let add =

@@ -17,7 +17,6 @@ use crate::pg::guard::Result;
 use crate::pg::{shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode};
-use pgr_core::locks::request::WaitPolicy;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::part::Part;
 use std::ffi::c_int;

@@ -273,7 +273,8 @@ fn every_member_shows_it_as_the_blocker_of_sessions_and_of_their_work_elsewhere(
         let mut client = group.client(1);
         let pid = number(&mut client, "SELECT pg_backend_pid()");
         let waiter = std::thread::spawn(move || run(&mut client, statement));
-        let is_shown = format!("SELECT (0 = ANY (pg_blocking_pids({pid})))::int4");
+        let is_shown = format!("SELECT count(*) FROM pg_stat_replication_lock_waits WHERE pid = {pid}
+            AND 0 = ANY (pg_blocking_pids(pid)) AND EXISTS (SELECT FROM pg_locks WHERE NOT granted)");
         (1..=3).for_each(|member| super::await_any(&mut group.client(member), &is_shown));
         run(&mut group.client(3), "COMMIT PREPARED 'a'");
         waiter.join().expect("a session");
