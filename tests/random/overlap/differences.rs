@@ -287,11 +287,7 @@ impl<'a> Difference<'a> {
                 .is_some_and(|sql| has_any(&[sql], ROW_LOCKS))
                 && status.is_some_and(|status| status.to_string() == "returns []")
         };
-        // This statement waits for the transactions that have the table, and not for its lock.
-        let awaits_lockers = self
-            .statement()
-            .contains("DETACH PARTITION high CONCURRENTLY");
-        (self.last().for_tables.contains(&self.session) || awaits_lockers)
+        self.last().for_tables.contains(&self.session)
             && (self.last().has_prepared_reader
                 || self.has_run("PREPARE TRANSACTION") && self.turns.iter().any(has_locked_nothing))
     }

@@ -109,8 +109,7 @@ fn play(site: &Site, script: &Script) -> Checked<Vec<Turn>> {
         let for_tables = Vec::from_iter(statuses.keys().copied().filter(is_for_table));
         turns.push(Turn {
             is_race: woken.count() > 1,
-            has_prepared_reader: !(for_tables.is_empty() && after.is_empty())
-                && site.has_prepared_reader()?,
+            has_prepared_reader: !for_tables.is_empty() && site.has_prepared_reader()?,
             for_tables,
             step,
             statuses,
