@@ -162,6 +162,13 @@ unreadable() {
 		command="$command other" boot d && says d 'only the repository can tell' && signal TERM d && wait "${job_of[d]}"
 }
 step "nor does one that can't read the repository" unreadable
+stops_in_step() {
+	local options='--peers b,c --advertise 10.0.0.4 --secret-file secret --backup-dir /mnt/closed --group x --restore other'
+	mkdir -m 777 "$homes/mnt/slow" &&
+		install -m 755 /dev/stdin "$homes/mnt/slow/pgbackrest" <<<$'#!/bin/sh\nkill $PPID\nexec sleep 60' &&
+		logged on d timeout -s KILL 120 bash -c "PATH=/mnt/slow:\$PATH exec pgr run -D again $options"
+}
+step "it stops at a signal that comes while it asks the repository" stops_in_step
 
 # The client goes on until its table is gone.
 mistake() {

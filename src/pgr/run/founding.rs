@@ -5,6 +5,7 @@
 //! not, no second group begins.
 
 use super::backup;
+use super::children::is_stopping;
 use super::data::Content;
 use super::lobby::{self, Lobby, OTHER_SECRET};
 use super::log::say;
@@ -86,6 +87,10 @@ fn decide_with_secret(
             };
             are_empty = false;
             news.push(format!("{peer}: {why}"));
+        }
+        // A stop ends this process only while no step runs. Otherwise it just makes that step fail.
+        if is_stopping() {
+            return Err(during("looking for the group")("pgr is stopping"));
         }
         if forms && are_empty {
             return Ok(Some(Way::Form));
