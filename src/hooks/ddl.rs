@@ -54,7 +54,6 @@ extern "C" fn pgr_do_shares_unlogged() -> bool {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_worker_connected() {
-    boundary_nofail(crate::pg::databases::hide_own_worker);
     boundary(|| singleton::enter(crate::worker::singleton::take_over));
 }
 

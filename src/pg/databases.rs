@@ -335,9 +335,3 @@ pub fn worker_name() -> &'static CStr {
     // SAFETY: a C string that lasts as long as the process.
     unsafe { CStr::from_ptr(sys::pgr_shim_worker_name()) }
 }
-
-/// Keeps a background worker of the library out of the statistics of its database's sessions.
-pub fn hide_own_worker() {
-    // SAFETY: a background worker that has connected.
-    unsafe { sys::pgr_shim_hide_database() }
-}

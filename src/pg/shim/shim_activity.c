@@ -179,22 +179,6 @@ pgr_shim_worker_name(void)
 	return MyBgworkerEntry->bgw_name;
 }
 
-/*
- * If this is a process of the library, statistics no longer show it in its
- * database.  Tools end or await all processes there before they drop it.
- */
-void
-pgr_shim_hide_database(void)
-{
-	volatile PgBackendStatus *status = MyBEEntry;
-
-	if (!pgr_owns_worker(MyBgworkerEntry))
-		return;
-	PGSTAT_BEGIN_WRITE_ACTIVITY(status);
-	status->st_databaseid = InvalidOid;
-	PGSTAT_END_WRITE_ACTIVITY(status);
-}
-
 /* Raises nothing. */
 void
 pgr_shim_wake_wal_senders(void)

@@ -889,7 +889,6 @@ extern void pgr_shim_forget_activity(void);
 extern bool pgr_shim_is_extension_worker(void);
 extern bool pgr_shim_works_for_users(void);
 extern const char *pgr_shim_worker_name(void);
-extern void pgr_shim_hide_database(void);
 extern void pgr_shim_wake_wal_senders(void);
 extern int	pgr_shim_add_activity(FunctionCallInfo fcinfo, const char **columns, Oid database, int pid,
 								  Oid role, ErrorData **edata);

@@ -32,6 +32,16 @@ pgr_local_pid(int pid)
 	return pgr_helper_slots() != 0 ? pgr_do_local_pid(pid) : pid;
 }
 
+/*
+ * The database in which statistics show this process.  Those of the library are
+ * in none, because tools end or await all processes there before they drop it.
+ */
+static inline Oid
+pgr_shown_database(Oid database)
+{
+	return MyBgworkerEntry != NULL && pgr_owns_worker(MyBgworkerEntry) ? InvalidOid : database;
+}
+
 /* Does a PID have the number of a member in it? */
 static inline bool
 pgr_is_group_pid(int pid)
