@@ -80,10 +80,10 @@ pub fn ask(asker: Asker, request: Ahead) -> Result<Option<Grant>> {
 /// Like [`ask()`], for a statement that wants all its locks before it uses one. So it also
 /// prefetches those that a loan covers, because the loan may end at any time.
 pub fn ask_for_all(asker: Asker, request: Ahead) -> Result<Option<Grant>> {
-    let locks = request.locks.clone();
-    if locks.len() < 2 {
+    if request.locks.len() < 2 {
         return Ok(None);
     }
+    let locks = request.locks.clone();
     take_borrowed(asker, &locks)?;
     let grant = ask_for_at_least(1, asker, request)?;
     // A loan may have come with the answer.
@@ -94,8 +94,7 @@ pub fn ask_for_all(asker: Asker, request: Ahead) -> Result<Option<Grant>> {
 /// Whether the session would take one of these locks under a loan.
 #[must_use]
 pub fn is_any_borrowed(locks: &[Lock]) -> bool {
-    let is_new = |t: &Table<'_>, lock| !t.holds(me(), lock) && !t.has_prefetched(me(), lock);
-    with_table(|t| (locks.iter()).any(|lock| t.has_loan_for(*lock) && is_new(t, *lock)))
+    with_table(|table| locks.iter().any(|lock| table.would_borrow(me(), *lock)))
 }
 
 fn take_borrowed(asker: Asker, locks: &[Lock]) -> Result<()> {

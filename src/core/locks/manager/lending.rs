@@ -201,71 +201,92 @@ impl<S: Server> Manager<S> {
         if !self.may_lend(space) || self.lending.refused.contains(&space) {
             return;
         }
-        if let Some(crowded) = self
-            .lending
-            .crowded
-            .get_mut(&space)
-            .filter(|c| c.wishes > 0)
-        {
-            (crowded.wishes, crowded.ticks) = (crowded.wishes - 1, 0);
-            return;
-        }
-        let is_crowded = self.lending.crowded.remove(&space).is_some();
-        let mut filter = None;
-        if is_crowded {
-            let room = self.lending.filter_room(borrower);
-            filter = Filter::new(space, self.keys_to_learn(space, borrower), room);
-        }
-        let (room, mut listed) = (LISTED_KEYS_MAX - loan.listed.len(), Vec::new());
-        // This member's sessions must take no key between the list and the loan.
-        let gid = self.server.with_table(|table| {
-            let has_all = self.home.keys_in_use(table, space, borrower).all(|id| {
-                match &mut filter {
-                    Some(filter) => filter.insert(id),
-                    None => listed.push(id),
-                }
-                // Whoever has the whole relation does not record its keys.
-                id != Key::whole(space).id && listed.len() <= room
-            });
-            has_all.then(|| {
-                table.loans_mut().lend(space);
-                table.last_gid_in(space)
-            })
-        });
-        let Some(gid) = gid else {
-            if listed.len() > room && !is_crowded {
-                let wishes = self.keys_to_learn(space, borrower) / KEYS_PER_WISH;
-                self.lending
-                    .crowded
-                    .insert(space, Crowded { wishes, ticks: 0 });
-            } else {
-                self.lending.refused.insert(space);
+        match self.lending.crowded.get_mut(&space) {
+            Some(crowded) if crowded.wishes > 0 => {
+                (crowded.wishes, crowded.ticks) = (crowded.wishes - 1, 0);
             }
-            return;
+            Some(_) => {
+                self.lending.crowded.remove(&space);
+                self.lend_with_filter(borrower, space, loan);
+            }
+            None => self.lend_with_list(borrower, space, loan),
+        }
+    }
+
+    /// Marks a table as lent if `note` accepts each key that stays with the home. Returns whether
+    /// it has.
+    fn begin_loan(
+        &self,
+        borrower: MemberId,
+        space: Space,
+        loan: &mut Loan,
+        mut note: impl FnMut(u64) -> bool,
+    ) -> bool {
+        // This member's sessions must take no key between the list and the loan.
+        self.server.with_table(|table| {
+            // Whoever has the whole relation does not record its keys.
+            let has_all = (self.home.keys_in_use(table, space, borrower))
+                .all(|id| id != Key::whole(space).id && note(id));
+            if has_all {
+                table.loans_mut().lend(space);
+                loan.tables.push(space);
+                loan.gid = loan.gid.max(table.last_gid_in(space));
+            }
+            has_all
+        })
+    }
+
+    fn lend_with_list(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
+        let (room, mut listed) = (LISTED_KEYS_MAX - loan.listed.len(), Vec::new());
+        let note = |id| {
+            listed.push(id);
+            listed.len() <= room
         };
-        listed.sort_unstable();
-        listed.dedup();
-        loan.tables.push(space);
-        loan.listed.extend(&listed);
-        loan.filters.extend(filter.clone());
-        loan.gid = loan.gid.max(gid);
-        let filter = filter.unwrap_or_default().words;
-        self.lending.lent.insert(
-            space,
-            Lent {
+        if self.begin_loan(borrower, space, loan, note) {
+            listed.sort_unstable();
+            listed.dedup();
+            loan.listed.extend(&listed);
+            let lent = Lent {
                 borrower,
                 listed,
-                filter,
-            },
-        );
+                ..Lent::default()
+            };
+            self.lending.lent.insert(space, lent);
+        } else if listed.len() > room {
+            let wishes = self.keys_to_learn(space, borrower) / KEYS_PER_WISH;
+            self.lending
+                .crowded
+                .insert(space, Crowded { wishes, ticks: 0 });
+        } else {
+            self.lending.refused.insert(space);
+        }
+    }
+
+    fn lend_with_filter(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
+        let room = self.lending.filter_room(borrower);
+        if let Some(mut filter) = Filter::new(space, self.keys_to_learn(space, borrower), room)
+            && self.begin_loan(borrower, space, loan, |id| {
+                filter.insert(id);
+                true
+            })
+        {
+            let lent = Lent {
+                borrower,
+                filter: filter.words.clone(),
+                ..Lent::default()
+            };
+            loan.filters.push(filter);
+            self.lending.lent.insert(space, lent);
+        } else {
+            self.lending.refused.insert(space);
+        }
     }
 
     fn lend_values(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
-        let epoch = self.may_lend(space);
-        let Some(epoch) = epoch
-            .then(|| self.open_stock(space, loan.last_set))
-            .flatten()
-        else {
+        if !self.may_lend(space) {
+            return;
+        }
+        let Some(epoch) = self.open_stock(space, loan.last_set) else {
             return;
         };
         let values = self.server.with_table(|table| {

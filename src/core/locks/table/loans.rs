@@ -70,15 +70,18 @@ impl Table<'_> {
         Some(self.last_gid(locks))
     }
 
+    /// Whether a loan covers this lock, and the session does not have it yet.
+    #[must_use]
+    pub fn would_borrow(&self, slot: u32, lock: Lock) -> bool {
+        self.has_loan_for(lock) && !self.holds(slot, lock) && !self.has_prefetched(slot, lock)
+    }
+
     /// Gives a session those of these locks that a loan covers, as prefetched ones, so that it has
     /// them even if the loan ends. Returns the GID that it must see.
     pub fn prefetch_borrowed(&mut self, slot: u32, locks: &[Lock]) -> Gid {
         let mut gid = Gid::ZERO;
         for lock in locks.iter().take(self.prefetch_room(slot)).copied() {
-            if self.has_loan_for(lock)
-                && !self.holds(slot, lock)
-                && !self.has_prefetched(slot, lock)
-            {
+            if self.would_borrow(slot, lock) {
                 self.link_unreported(slot, lock, true);
                 self.lists[slot as usize].prefetched_idle = 0;
                 gid = gid.max(self.last_gid(&[lock]));
