@@ -12,12 +12,13 @@ use super::{serializable, table_lock};
 use crate::pg::guard::Result;
 use crate::pg::large_object::{PAGES, PAGES_INDEX};
 use crate::pg::locks::{self, RelationLock};
-use crate::pg::{backend, group_locks, relation, sequence, sys, two_phase, victim};
-use crate::process::{membership, refused};
+use crate::pg::{backend, group_locks, relation, sequence, shmem, sys, two_phase, victim};
+use crate::process::{channel, membership, refused};
 use pgr_core::changeset::Key;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
 use pgr_core::limits::PREPARED_ROW_LOCKS_MAX;
 use pgr_core::locks::key::{Lock, Mode, Space, object};
+use pgr_core::locks::lock_state::BackendLockState;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 use pgr_core::writeset::table_mode::{ACCESS_SHARE, EXCLUSIVE, ROW_EXCLUSIVE, ROW_SHARE, SHARE};
@@ -107,7 +108,27 @@ pub fn list_locks() -> Result<Vec<Lock>> {
             .into_iter()
             .map(|table| unlisted(table, Mode::KeyShare)),
     );
+    let own = group_locks::transaction_of(shmem::my_slot().0);
+    let table = channel::slot().backend_state.awaited_for(own);
+    listed.extend(table.and_then(|table| awaited(table, Mode::KeyShare)));
     Ok(listed)
+}
+
+/// The lock that those prepared transactions share for which `WaitForLockers` was waiting. That
+/// wait lasts until their end, even if they keep no lock on the table.
+fn awaited(table: u32, mode: Mode) -> Option<Lock> {
+    let key = unlisted(table, mode).key;
+    key.space
+        .is_relation()
+        .then(|| Lock::new(key.space, !key.id, mode))
+}
+
+/// Waits for the transactions that were prepared during a wait for the lockers of this table.
+pub fn await_lockers(table: u32) -> Result<()> {
+    for table in [table, BackendLockState::SEVERAL_TABLES] {
+        await_rows(awaited(table, Mode::Update).as_slice(), true)?;
+    }
+    Ok(())
 }
 
 /// The lock that those prepared transactions share which hold more of a table than they list.

@@ -284,6 +284,8 @@ pub struct BackendLockState {
     /// The weak lock that it takes or took last: the mode in the highest byte, and the id. 0 for
     /// none. PostgreSQL's lock manager may not know it yet.
     announced: AtomicU64,
+    /// What [`BackendLockState::awaited_for`] reads: a local transaction in the high half.
+    awaited: AtomicU64,
     /// The number of its database.
     database: AtomicU32,
     /// A strong lock waits for it. Set by the manager, reset by the session.
@@ -310,6 +312,38 @@ impl BackendLockState {
         if self.announced.load(Relaxed) != 0 {
             self.announced.store(0, SeqCst);
         }
+    }
+
+    /// Takes the announcement back if it is that of this lock.
+    pub fn withdraw_if(&self, lock: Lock) {
+        if self.announced() == Some(lock.as_remote_lock()) {
+            self.withdraw();
+        }
+    }
+
+    /// Stands for an OID if a transaction is awaited for several tables. It is that of `pg_class`.
+    pub const SEVERAL_TABLES: u32 = 1259;
+
+    /// Notes that `WaitForLockers` waits for the end of this local transaction, because it has a
+    /// lock against `lock`. Only waits for readers are noted: a prepared writer keeps its locks.
+    pub fn set_awaited(&self, transaction: u32, lock: Lock) {
+        if lock.mode != Mode::AccessExclusive {
+            return;
+        }
+        let word = |table: u32| u64::from(transaction) << 32 | u64::from(table);
+        let new = word(lock.key.id as u32);
+        let old = self.awaited.swap(new, SeqCst);
+        if old != new && old >> 32 == new >> 32 {
+            self.awaited
+                .store(word(BackendLockState::SEVERAL_TABLES), SeqCst);
+        }
+    }
+
+    /// The OID of the table for which this local transaction is awaited.
+    #[must_use]
+    pub fn awaited_for(&self, transaction: u32) -> Option<u32> {
+        let word = self.awaited.load(SeqCst);
+        (word >> 32 == u64::from(transaction)).then_some(word as u32)
     }
 
     /// The weak lock that was announced.

@@ -116,7 +116,13 @@ impl RemoteLocks {
     ) {
         let LockWait { owner, lock, .. } = wait;
         let state = if wait_policy == (WaitPolicy::Drain {}) {
-            State::Draining(self.weak_holders(server, owner, lock))
+            let holders = self.weak_holders(server, owner, lock);
+            for holder in &holders {
+                server
+                    .backend_state(holder.slot)
+                    .set_awaited(holder.id, lock);
+            }
+            State::Draining(holders)
         } else {
             server.lock_state().raise_remote_lock(lock);
             State::Raised(server.now())

@@ -100,9 +100,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
         return objects::unlocked(tag, lock.mode.lock_number());
     }
     let state = &slot().backend_state;
-    if state.announced() == Some(lock.as_remote_lock()) {
-        state.withdraw();
-    }
+    state.withdraw_if(lock);
     if state.take_watch() {
         ask::wake_manager();
     }

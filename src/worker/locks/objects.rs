@@ -7,6 +7,7 @@ use super::session::{
     Asker, Cover, FENCING_TOKEN_WAIT, await_fencing_token, begin, check_alone, takes_part, with,
 };
 use super::{prefetch, prepared};
+use crate::capture::prepare;
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
@@ -392,9 +393,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     let Some(lock) = lock_of(tag, mode) else {
         return;
     };
-    if slot().backend_state.announced() == Some(lock.as_remote_lock()) {
-        slot().backend_state.withdraw();
-    }
+    slot().backend_state.withdraw_if(lock);
     if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
         release(lock);
     }
@@ -467,9 +466,20 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     let Some(lock) = lock_of(tag, mode).filter(|_| shmem::lock_state().is_on() && !is_own) else {
         return Ok(());
     };
+    // The lock manager looks for this member's lockers only after the wait for the others.
+    for holder in victim::blockers(tag, mode)?.running {
+        let slot = shmem::shared().slot(SlotNo(holder.process.cast_unsigned()));
+        slot.backend_state.set_awaited(holder.id, lock);
+    }
     while let Some(fencing_token) = begin()? {
         match ask_for_remote_locks(lock, WaitPolicy::Drain {}, fencing_token)? {
-            Outcome::Granted(gid) => return ask::await_grant(gid),
+            Outcome::Granted(gid) => {
+                ask::await_grant(gid)?;
+                return match lock.mode {
+                    Mode::AccessExclusive => prepare::await_lockers(tag.locktag_field2),
+                    _ => Ok(()),
+                };
+            }
             Outcome::Closed => return Err(unavailable()),
             _ => ask::flush(),
         }

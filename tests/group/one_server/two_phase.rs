@@ -298,3 +298,34 @@ fn it_takes_no_advisory_lock_that_only_its_session_has() {
     assert_eq!(super::text(&mut other, free), "{t,t,f}");
     run(&mut other, "COMMIT PREPARED 'a'");
 }
+
+#[test]
+fn a_wait_for_the_lockers_of_a_table_outlasts_their_prepare() {
+    let group = whole("2pc-lockers", 3, ROOM, "");
+    prepare(&group, 1, "unrelated", "SELECT");
+    for (member, tables) in [(3, &["a"][..]), (2, &["b"]), (3, &["c", "d"])] {
+        let [mut reader, mut other] = [member, 1].map(|at| session(&group, at, "BEGIN"));
+        let detaches = Vec::from_iter(tables.iter().map(|t| {
+            let create = format!(
+                "CREATE TABLE {t} (id int4) PARTITION BY LIST (id);
+                CREATE TABLE {t}1 PARTITION OF {t} FOR VALUES IN (1)"
+            );
+            let mut detacher = session(&group, 2, &create);
+            run(&mut reader, &format!("TABLE {t}"));
+            run(&mut other, &format!("TABLE {t}"));
+            let pid = number(&mut detacher, "pg_backend_pid()");
+            let detach = format!("ALTER TABLE {t} DETACH PARTITION {t}1 CONCURRENTLY");
+            (pid, super::Waiting::begin(&group, detacher, &detach))
+        }));
+        run(&mut reader, "PREPARE TRANSACTION 'reader'");
+        run(&mut other, "COMMIT");
+        for (pid, _) in &detaches {
+            let waits = format!("SELECT count(*) WHERE 0 = ANY (pg_blocking_pids({pid}))");
+            super::await_any(&mut reader, &waits);
+        }
+        run(&mut reader, "COMMIT PREPARED 'reader'");
+        for (_, detach) in detaches {
+            detach.ends_with("00000");
+        }
+    }
+}
