@@ -29,7 +29,7 @@ pub static mut pgr_counts_trips: bool = false;
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_request_done() {
-    boundary_nofail(loans::end);
+    boundary_nofail(loans::request_done);
 }
 
 #[unsafe(no_mangle)]

@@ -69,6 +69,36 @@ impl Wishes {
     }
 }
 
+/// The round trips of one request of a client that loans have not saved, over all its transactions.
+#[derive(Clone, Copy, Debug)]
+pub struct Trips {
+    count: u32,
+    /// The uses of loans since the last round trip.
+    uses: u32,
+}
+
+impl Trips {
+    /// No round trip so far.
+    pub const NONE: Trips = Trips { count: 0, uses: 0 };
+    /// From this round trip on, the request asks for homes to move to its member. Loans leave so
+    /// many only where they can't help, as for rows of others.
+    const FETCH: u32 = 64;
+    /// A round trip after so many uses of a loan only renews it, and does not count.
+    const GOOD_USES: u32 = 16;
+
+    /// Counts locks or a value that were taken under a loan.
+    pub fn count_use(&mut self) {
+        self.uses = self.uses.saturating_add(1);
+    }
+
+    /// Counts a round trip. Returns whether it should also ask for its home to move.
+    pub fn fetches(&mut self) -> bool {
+        let counts = std::mem::take(&mut self.uses) < Trips::GOOD_USES;
+        self.count = self.count.saturating_add(counts.into());
+        counts && self.count >= Trips::FETCH
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,6 +107,14 @@ mod tests {
     const SEQUENCE: Lendable = (Space(20_001, 0), true);
     const PARENT: Lendable = (Space(20_002, 0), false);
     const CATALOG: Lendable = (Space(1259, 0), false);
+
+    #[test]
+    fn trips_that_only_renew_a_loan_fetch_no_home() {
+        let mut trips = Trips::NONE;
+        assert!(!(1..Trips::FETCH).any(|_| trips.fetches()));
+        (0..Trips::GOOD_USES).for_each(|_| trips.count_use());
+        assert_eq!([trips.fetches(), trips.fetches()], [false, true]);
+    }
 
     #[test]
     fn the_third_trip_names_all_so_far_and_later_ones_name_what_is_new() {

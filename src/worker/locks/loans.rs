@@ -3,33 +3,23 @@
 
 use super::session::{send, with};
 use crate::pg::group_locks::{self, with_table};
-use crate::pg::{guc, shmem};
+use crate::pg::{backend, guc, shmem};
 use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::key::Space;
 use pgr_core::locks::request::Question;
 use pgr_core::locks::table::Table;
-use pgr_core::session::wishes::Lendable;
-use std::cell::Cell;
+use pgr_core::session::wishes::{Lendable, Trips};
+use std::cell::RefCell;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A request of the client that has made this many round trips in one transaction asks for homes to
-/// move to its member. Loans leave so many only where they can't help, as for rows of others.
-const FETCH_TRIPS: u32 = 64;
-/// A round trip after so many uses of a loan only renews it, and does not count for that.
-const GOOD_USES: u32 = 16;
-
 thread_local! {
-    static TRIPS: Cell<u32> = const { Cell::new(0) };
-    /// The uses of loans since the last round trip.
-    static USES: Cell<u32> = const { Cell::new(0) };
+    static TRIPS: RefCell<Trips> = const { RefCell::new(Trips::NONE) };
 }
 
 /// Counts a round trip. Returns whether it should also ask for its home to move to this member.
 pub fn fetches() -> bool {
     group_locks::set_counts_trips(true);
-    let counts = USES.take() < GOOD_USES;
-    TRIPS.set(TRIPS.get().saturating_add(counts.into()));
-    counts && TRIPS.get() >= FETCH_TRIPS
+    TRIPS.with_borrow_mut(Trips::fetches)
 }
 
 /// Whether sessions ask for loans.
@@ -75,7 +65,7 @@ fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
 /// Called when the session has taken locks or a value of this space without a question.
 pub fn count_use(table: &Table<'_>, space: Space) {
     if !table.serves(space) {
-        USES.set(USES.get().saturating_add(1));
+        TRIPS.with_borrow_mut(Trips::count_use);
         shmem::sessions().counters.loan_uses.fetch_add(1, Relaxed);
     }
 }
@@ -101,10 +91,19 @@ pub fn has_value(sequence: Space) -> bool {
 /// Called when the session has taken its last lock for now: at the end of a transaction, or when
 /// its client's request is done.
 pub fn end() {
-    TRIPS.set(0);
+    // A background worker has no requests, so each transaction counts as one.
+    if !backend::is_client() {
+        TRIPS.set(Trips::NONE);
+    }
     // If the queue is full, the next call tries again.
     if !is_borrowing() || send(0, Question::Return {}) {
         with(|s| s.wishes = Default::default());
-        group_locks::set_counts_trips(false);
     }
+}
+
+/// Called when the client's request is done.
+pub fn request_done() {
+    TRIPS.set(Trips::NONE);
+    end();
+    group_locks::set_counts_trips(is_borrowing());
 }

@@ -3,9 +3,10 @@
 use super::trips::{AWAY, trips, with_home};
 use super::{Waiting, crash, everywhere, fails, number, run, session, text};
 use crate::wire::{Answer, Session};
+use local_group::server::wait_for;
 use postgres::{Client, Config, NoTls};
 use std::sync::mpsc::channel;
-use support::TestGroup;
+use support::{TIMEOUT, TestGroup};
 
 const TABLES: &str = "
     CREATE TABLE users (id int4 PRIMARY KEY, email text, n int4 DEFAULT 0);
@@ -283,6 +284,8 @@ fn batches_borrow_a_table_beside_a_large_load() {
 fn a_batch_fetches_the_home_of_rows_that_it_shares_with_another_member() {
     let group = with_home("loans-fetch", TABLES);
     let _holder = session(&group, 1, "BEGIN; SELECT FROM users FOR KEY SHARE");
+    let trips = || trips_of_batch(&group, AWAY, "UPDATE users SET n = n + 1 WHERE id =");
+    assert!(trips() >= 64);
     for member in 1..=3 {
         let mut client = session(
             &group,
@@ -291,8 +294,6 @@ fn a_batch_fetches_the_home_of_rows_that_it_shares_with_another_member() {
         );
         run(&mut client, "SELECT pg_reload_conf()");
     }
-    // The coordinators may not have read the setting during the first batch.
-    let trips =
-        [(); 3].map(|()| trips_of_batch(&group, AWAY, "UPDATE users SET n = n + 1 WHERE id ="));
-    assert!(trips[0] >= 64 && trips[2] < 64, "{trips:?}");
+    // Only its effect shows that the coordinators have read the setting.
+    wait_for(TIMEOUT, || (trips() < 64).then_some(())).expect("the home moves");
 }
