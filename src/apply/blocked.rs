@@ -39,22 +39,26 @@ thread_local! {
     static STUCK: Cell<Option<(Gid, Instant)>> = const { Cell::new(None) };
     /// Those transactions, as long as the wait lasts.
     static BLOCKERS: RefCell<Vec<Blocker>> = const { RefCell::new(Vec::new()) };
-    /// Whether this process is one of the coordinator's helpers. It is set before the process
-    /// connects, which reads catalogs.
-    pub(super) static APPLIES: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this process is a helper, and only LOCK TABLE on a catalog is in its way. It then takes
-/// its lock all the same. `worker/locks/catalogs.rs` says why.
+/// Whether all strong locks of a process on catalogs are those of LOCK TABLE.
+extern "C" fn only_locks(process: i32) -> bool {
+    let slot = shmem::shared().slots().get(process as usize);
+    slot.is_some_and(|slot| slot.only_locks_catalogs.load(Ordering::SeqCst) != 0)
+}
+
+/// Whether a helper that wants this lock passes LOCK TABLE. `worker/locks/catalogs.rs` says why.
+fn may_pass(tag: &sys::LOCKTAG, mode: i32) -> bool {
+    Mode::of_lock(mode).is_weak() && group_locks::is_of_catalog(tag)
+}
+
+/// Whether a process is a helper, and only LOCK TABLE on a catalog is in its way. It then gets its
+/// lock all the same, when it asks or when its last other blocker goes.
 #[must_use]
-pub fn passes(lock: &group_locks::Contended, mode: i32) -> bool {
-    extern "C" fn only_locks(process: i32) -> bool {
-        let slot = shmem::shared().slots().get(process as usize);
-        slot.is_some_and(|slot| slot.only_locks_catalogs.load(Ordering::SeqCst) != 0)
-    }
-    APPLIES.get()
-        && Mode::of_lock(mode).is_weak()
-        && group_locks::is_of_catalog(&lock.tag())
+pub fn passes(process: i32, pid: i32, lock: &group_locks::Contended, mode: i32) -> bool {
+    let slot = shmem::try_shared().and_then(|shared| shared.slots().get(process as usize));
+    slot.is_some_and(|slot| slot.helper_pid.load(Ordering::SeqCst) == pid.cast_unsigned())
+        && may_pass(&lock.tag(), mode)
         && lock.meets_only(mode, only_locks)
 }
 
@@ -69,7 +73,11 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     ) {
         return Ok(());
     }
-    let blockers = victim::blockers(tag, mode)?;
+    let mut blockers = victim::blockers(tag, mode)?;
+    let is_passable = |who: &Local| may_pass(tag, mode) && only_locks(who.process);
+    if !blockers.running.iter().all(is_passable) {
+        blockers.running.retain(|who| !is_passable(who));
+    }
     if shmem::lock_state().mode().waits_at_origin()
         && !blockers.prepared
         && kind != sys::LOCKTAG_ADVISORY
@@ -121,6 +129,10 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         });
     }
     for blocker in &mut known {
+        // The lock may have been granted to both just now.
+        if blocker.since == now && is_passable(&blocker.who) {
+            continue;
+        }
         let slot = shmem::shared().slot(SlotNo(blocker.who.process.cast_unsigned()));
         let stays = slot.stays_ticket.load(Ordering::Relaxed) == u64::from(blocker.who.id);
         if stays && cause.gid == Gid::UNPLACED {

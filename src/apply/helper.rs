@@ -40,7 +40,8 @@ pub fn main(number: u32) -> Result<()> {
     let Some(database) = choose_database(number, wanted)? else {
         return Ok(());
     };
-    super::blocked::APPLIES.set(true);
+    let own = shmem::shared().slot(shmem::my_slot());
+    own.helper_pid.store(std::process::id(), Ordering::SeqCst);
     backend::start_helper(database)?;
     channel::attach(true);
     slot().streams.store(0, Ordering::SeqCst);

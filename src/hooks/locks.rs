@@ -51,10 +51,15 @@ extern "C" fn pgr_do_lock_statement(begins: bool) {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn pgr_do_passes_lock(lock: *mut sys::LOCK, mode: c_int) -> bool {
+unsafe extern "C" fn pgr_do_passes_lock(
+    process: c_int,
+    pid: c_int,
+    lock: *mut sys::LOCK,
+    mode: c_int,
+) -> bool {
     // SAFETY: the lock manager holds the partition of the lock during this call.
     let lock = unsafe { Contended::from_raw(lock) };
-    boundary_nofail(|| blocked::passes(&lock, mode))
+    boundary_nofail(|| blocked::passes(process, pid, &lock, mode))
 }
 
 #[unsafe(no_mangle)]

@@ -118,6 +118,9 @@ pub struct ProcSlot {
     /// 1 while its transaction has strong locks on catalogs, and all are those of LOCK TABLE.
     /// Written by the process.
     pub only_locks_catalogs: AtomicU32,
+    /// PID of the coordinator's last helper in this slot. The helper writes it before it connects,
+    /// which reads catalogs.
+    pub helper_pid: AtomicU32,
     /// 1 while a helper applies a transaction that has no place in the order yet.
     pub streams: AtomicU32,
     /// Answer to the process's request for sequence values. Under the lock of `Sessions::ranges`.

@@ -3,7 +3,7 @@
 use super::ask::{self, Outcome, StatementCount};
 use super::deferrable::Change;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
-use super::{prefetch, prepared, turns};
+use super::{objects, prefetch, prepared, turns};
 use crate::capture::relation::{Relation, is_catalog, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::scope::{self, Scope};
@@ -13,17 +13,18 @@ use crate::pg::group_locks::{self, Place, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
-use crate::pg::{backend, locks, shmem, sys, transaction};
-use crate::process::channel;
+use crate::pg::{backend, locks, shmem, sys, transaction, two_phase};
+use crate::process::{channel, membership};
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::fairness::is_optimistic;
 use pgr_core::changeset::LockMode;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
 use pgr_core::limits::KEYS_EXACT_MAX;
-use pgr_core::locks::key::{Lock, Mode};
+use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::locks::request::{Acquire, KEYS_MAX, Locks, WaitPolicy};
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::part::Upkeep;
+use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::KEY_WRITES_ONLY;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -63,22 +64,19 @@ fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
 
 /// Called before the heap marks an existing row. Returns false if it is to be skipped.
 pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
-    let wait_policy = if policy == Policy::Wait {
-        WaitPolicy::Wait {}
-    } else {
-        WaitPolicy::Try {}
-    };
+    let wait_policy = objects::wait_policy(policy == Policy::Wait);
     let Some(relation) = awaited(rel)? else {
-        let (oid, is_strong) = (
-            relation::oid(rel),
-            matches!(usage, Use::Lock(mode) if mode != LockMode::KeyShare),
-        );
+        let oid = relation::oid(rel);
         // Writers of catalogs lock a row as if they deleted it, and would wait for FOR KEY SHARE.
-        let is_busy = is_strong
-            && is_catalog(oid)
-            && waits_for_catalogs()
-            && !(lock_tables_of_row(rel, place.tid, policy)?
-                && lock_catalog_row(oid, place.tid, usage, wait_policy, true)?);
+        let is_busy = match usage {
+            Use::Lock(mode)
+                if mode != LockMode::KeyShare && is_catalog(oid) && waits_for_catalogs() =>
+            {
+                !(lock_parts(rel, place.tid, mode, policy)?
+                    && lock_catalog_row(oid, place.tid, usage, wait_policy, true)?)
+            }
+            _ => false,
+        };
         return if is_busy {
             refuse(rel, policy)
         } else {
@@ -131,50 +129,144 @@ pub(super) fn explain_order(error: PgError) -> PgError {
 /// Called before a row of a catalog, or a page of a large object, is replaced or deleted. If
 /// another member does that first, the heap finds the row changed, as on one server.
 pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
-    if waits_for_catalogs() && (catalog_locks::may_need(oid) || may_set_hint(oid)) {
+    if !waits_for_catalogs() {
+        return Ok(());
+    }
+    if catalog_locks::may_need(oid) || may_set_hint(oid) {
         lock_catalog_row(oid, tid, Use::Delete, WaitPolicy::Wait {}, true)?;
-    } else if oid == sys::AttributeRelationId && waits_for_catalogs() {
-        lock_table_of_column(tid)?;
+    }
+    if is_catalog(oid)
+        && scope::current() == Scope::Schema
+        && shmem::lock_state().mode().waits_at_origin()
+    {
+        before_part_changes(oid, tid)?;
     }
     Ok(())
 }
 
-/// Only the lock of its table guards the row of a column, and GRANT changes that row without one.
-fn lock_table_of_column(tid: sys::ItemPointerData) -> Result<()> {
-    if scope::current() != Scope::Schema || !shmem::lock_state().mode().waits_at_origin() {
-        return Ok(());
-    }
-    let Some(rel) = relation::open_unlocked(sys::AttributeRelationId)? else {
-        return Ok(());
-    };
-    let table = row_at(rel, tid)?.map(|row| row.number(sys::Anum_pg_attribute_attrelid));
-    relation::close(rel, 0)?;
-    let is_free = |table: &u32| {
-        let tag = locks::relation_tag(backend::database(), *table);
-        let mut modes = sys::ShareUpdateExclusiveLock..=sys::AccessExclusiveLock;
-        *table >= FIRST_NORMAL_OID && !modes.any(|mode| group_locks::is_held(&tag, mode as i32))
-    };
-    table.filter(is_free).map_or(Ok(()), |table| {
-        relation::lock(table, sys::ShareUpdateExclusiveLock as i32)
-    })
+/// The lock of all rows of a catalog that describe parts of one table, such as its columns.
+///
+/// A query that locks such a row takes this, and ROW EXCLUSIVE on the table. The latter keeps out
+/// most schema changes, so only those with SHARE UPDATE EXCLUSIVE pay a round trip for this lock.
+fn of_parts(catalog: u32, table: u32, mode: LockMode) -> Lock {
+    let id = KeyHash::new(table, What::Locks).finish();
+    Lock::new(Space(catalog, membership::number()), id, Mode::of_row(mode))
 }
 
-/// Called before a query locks a row of a catalog. Those who change a part of a table, such as a
-/// column, lock only the table. Returns false if NOWAIT finds that taken. SKIP LOCKED goes on
-/// without it, because its holder may have locked no row.
-fn lock_tables_of_row(catalog: Handle, tid: sys::ItemPointerData, policy: Policy) -> Result<bool> {
-    let row = row_at(catalog, tid)?
-        .filter(|row| shmem::lock_state().mode().locks_catalogs() && catalog_locks::is_part(row));
+/// The same lock in PostgreSQL's lock manager, because the group's row locks let sessions of one
+/// member pass each other. No real tuple has the offset 0.
+fn of_parts_here(catalog: u32, table: u32, mode: LockMode) -> (sys::LOCKTAG, i32) {
+    let tag = sys::LOCKTAG {
+        locktag_field3: table,
+        locktag_type: sys::LOCKTAG_TUPLE as u8,
+        ..locks::relation_tag(backend::database(), catalog)
+    };
+    (tag, Mode::of_row(mode).of_tuple().lock_number())
+}
+
+/// The permanent tables and indexes of which a row of a catalog describes a part.
+fn tables_of_part(catalog: Handle, tid: sys::ItemPointerData) -> Result<Vec<u32>> {
+    let row = row_at(catalog, tid)?.filter(catalog_locks::is_part);
     let is_table = |o: &Object| o.class == sys::RelationRelationId && o.oid >= FIRST_NORMAL_OID;
-    let mode = sys::ShareUpdateExclusiveLock as i32;
+    let mut tables = Vec::new();
     for table in row.iter().flat_map(Row::owners).filter(is_table) {
-        if policy == Policy::Wait {
-            relation::lock(table.oid, mode)?;
-        } else if !locks::take_if_free(table.oid, mode)? && policy == Policy::Fail {
+        if matches!(relation::persistence_and_kind(table.oid)?.0, b'p' | b'u') {
+            tables.push(table.oid);
+        }
+    }
+    Ok(tables)
+}
+
+fn holds_at_least(table: u32, weakest: u32) -> bool {
+    let tag = locks::relation_tag(backend::database(), table);
+    (weakest..=sys::AccessExclusiveLock).any(|mode| group_locks::is_held(&tag, mode as i32))
+}
+
+/// Waits for the queries that have locked a row which a schema change is going to change.
+fn before_part_changes(catalog: u32, tid: sys::ItemPointerData) -> Result<()> {
+    let Some(rel) = relation::open_unlocked(catalog)? else {
+        return Ok(());
+    };
+    let tables = tables_of_part(rel, tid)?;
+    relation::close(rel, 0)?;
+    if tables
+        .iter()
+        .any(|table| holds_at_least(*table, sys::ShareLock))
+    {
+        return Ok(());
+    }
+    // Only the lock of its table guards the row of a column, and GRANT takes none.
+    if let (sys::AttributeRelationId, [table]) = (catalog, &tables[..]) {
+        relation::lock(*table, sys::ShareUpdateExclusiveLock as i32)?;
+    }
+    // A query locks the parts of all these tables, so one of them is enough.
+    let held = tables
+        .into_iter()
+        .find(|table| holds_at_least(*table, sys::ShareUpdateExclusiveLock));
+    if let Some(table) = held.filter(|_| shmem::lock_state().mode().locks_catalogs()) {
+        let (local, mode) = of_parts_here(catalog, table, LockMode::Update);
+        two_phase::take_lock(&local, mode, true)?;
+        acquire(
+            &[of_parts(catalog, table, LockMode::Update)],
+            WaitPolicy::Wait {},
+            true,
+        )?;
+    }
+    Ok(())
+}
+
+/// Called before a query locks a row of a catalog. Returns false if NOWAIT finds the parts of its
+/// table taken. SKIP LOCKED goes on without them, because their holder may have another row.
+fn lock_parts(
+    catalog: Handle,
+    tid: sys::ItemPointerData,
+    mode: LockMode,
+    policy: Policy,
+) -> Result<bool> {
+    if !shmem::lock_state().mode().locks_catalogs() {
+        return Ok(true);
+    }
+    for table in tables_of_part(catalog, tid)? {
+        if !lock_parts_of(relation::oid(catalog), table, mode, policy == Policy::Wait)?
+            && policy == Policy::Fail
+        {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Gets [`of_parts`] and the lock of the table. It never waits for one of them while it holds the
+/// other, because the holder of either may go on to take both.
+fn lock_parts_of(catalog: u32, table: u32, mode: LockMode, waits: bool) -> Result<bool> {
+    let parts = of_parts(catalog, table, mode);
+    let (local, local_mode) = of_parts_here(catalog, table, mode);
+    // ANALYZE writes its catalog under the lock of the table alone.
+    let table_mode = match catalog {
+        sys::StatisticRelationId => sys::ShareUpdateExclusiveLock,
+        _ => sys::RowExclusiveLock,
+    } as i32;
+    let (whole, kept) = (locks::relation_tag(backend::database(), table), count());
+    while two_phase::take_lock(&local, local_mode, waits)? {
+        if acquire(&[parts], objects::wait_policy(waits), true)?.is_some()
+            && locks::take_if_free(table, table_mode)?
+        {
+            return Ok(true);
+        }
+        release(kept);
+        ask::flush();
+        two_phase::release_lock(&local, local_mode)?;
+        if !waits {
+            break;
+        }
+        relation::lock(table, table_mode)?;
+        // If the parts are free, the session keeps its place before those who await the table.
+        if lock_parts_of(catalog, table, mode, false)? {
+            return Ok(true);
+        }
+        two_phase::release_lock(&whole, table_mode)?;
+    }
+    Ok(false)
 }
 
 fn row_at(catalog: Handle, tid: sys::ItemPointerData) -> Result<Option<Row>> {
@@ -199,7 +291,7 @@ fn may_set_hint(catalog: u32) -> bool {
     catalog == sys::RelationRelationId
         && (scope::current() == Scope::Open || channel::slot().upkeep() == Some(Upkeep::Lazy))
         && shmem::lock_state().mode().waits_at_origin()
-        && super::objects::can_ask()
+        && objects::can_ask()
 }
 
 /// Called before a table is truncated or gets an index. Helpers then write its row of `pg_class`,

@@ -262,12 +262,25 @@ fn a_locked_catalog_keeps_out_the_writers_of_all_members_and_no_commit() {
 
 #[test]
 fn a_locked_row_of_a_catalog_keeps_out_the_writers_of_all_members() {
-    let group = three("catalog-row-locks", &format!("{TABLE} {OBJECTS}"));
+    let group = three("catalog-row-locks", &format!("{TABLE} {OBJECTS} ANALYZE t"));
     for (row, change) in [
         ("pg_proc WHERE proname = 'f'", "DROP FUNCTION f"),
+        ("pg_statistic WHERE starelid = 't'::regclass", "ANALYZE t"),
         (
             "pg_attribute WHERE attrelid = 't'::regclass",
             "ALTER TABLE t ALTER v DROP NOT NULL",
+        ),
+        (
+            "pg_attribute WHERE attrelid = 't'::regclass",
+            "ALTER TABLE t ALTER v SET STATISTICS 5",
+        ),
+        (
+            "pg_attribute WHERE attrelid = 't'::regclass",
+            "GRANT SELECT (v) ON t TO a",
+        ),
+        (
+            "pg_index WHERE indrelid = 't'::regclass",
+            "ALTER TABLE t CLUSTER ON t_pkey",
         ),
         (
             "pg_index WHERE indrelid = 't'::regclass",
@@ -282,4 +295,66 @@ fn a_locked_row_of_a_catalog_keeps_out_the_writers_of_all_members() {
         writer.ends_with("00000");
     }
     group.assert_identical();
+}
+
+#[test]
+fn rows_of_columns_are_shared_with_each_other_and_with_maintenance() {
+    let group = three("catalog-row-sharers", TABLE);
+    let share = "BEGIN; SELECT FROM pg_attribute WHERE attrelid = 't'::regclass FOR SHARE NOWAIT";
+    let mut analyzer = session(&group, 1, "BEGIN; ANALYZE t");
+    let holders = [2, 2, 3].map(|member| session(&group, member, share));
+    run(&mut analyzer, "COMMIT");
+    run(&mut analyzer, "VACUUM t");
+    let writer = Waiting::begin(&group, analyzer, "ALTER TABLE t ALTER v SET STATISTICS 5");
+    for mut holder in holders {
+        run(&mut holder, "COMMIT");
+    }
+    let mut writer = writer.ends_with("00000");
+
+    // Who waits for the row has no lock on the table, and the other way round.
+    let lock = "SELECT FROM pg_attribute WHERE attrelid = 't'::regclass FOR UPDATE";
+    for (first, second) in [
+        (lock, "LOCK t"),
+        ("LOCK t", lock),
+        ("ALTER TABLE t ALTER v SET STATISTICS 6", "LOCK t"),
+    ] {
+        for member in [1, 2] {
+            run(&mut writer, &format!("BEGIN; {first}"));
+            let waiter = Waiting::begin(&group, group.client(member), lock);
+            run(&mut writer, &format!("{second}; COMMIT"));
+            waiter.ends_with("00000");
+        }
+    }
+}
+
+#[test]
+fn a_helper_that_waits_for_maintenance_still_passes_the_lock_of_a_catalog() {
+    let group = super::whole("catalog-lock-queue", 3, "", TABLE);
+    let mut watcher = session(&group, 2, "SET replication_consistency = eventual");
+    // The first mode queues behind REINDEX, and the second is granted beside it.
+    for (mode, queues) in [("EXCLUSIVE", true), ("SHARE", false)] {
+        let create = format!("BEGIN; CREATE TYPE {mode} AS ENUM ('ok')");
+        let mut earlier = session(&group, 1, &create);
+        let mut reader = session(&group, 2, "BEGIN; TABLE pg_enum");
+        let reindex = Waiting::begin(&group, group.client(2), "REINDEX TABLE pg_enum");
+        let mut let_a_helper_wait = || {
+            run(&mut earlier, "COMMIT");
+            let waits = "SELECT count(*) FROM pg_locks WHERE relation = 'pg_enum'::regclass
+                AND mode = 'RowExclusiveLock' AND NOT granted";
+            super::await_any(&mut watcher, waits);
+            run(&mut reader, "COMMIT");
+        };
+        let lock = format!("BEGIN; LOCK pg_enum IN {mode} MODE");
+        let mut holder = if queues {
+            let holder = Waiting::begin(&group, group.client(2), &lock);
+            let_a_helper_wait();
+            holder.ends_with("00000")
+        } else {
+            let holder = session(&group, 2, &lock);
+            let_a_helper_wait();
+            holder
+        };
+        run(&mut holder, &format!("SELECT 'ok'::{mode}; COMMIT"));
+        reindex.ends_with("00000");
+    }
 }

@@ -860,7 +860,7 @@ extern void pgr_do_add_activity(FunctionCallInfo fcinfo, int pid);
 extern bool pgr_do_signal_member(int pid, bool terminates);
 extern bool pgr_do_meets_only_streams(const LOCKTAG *tag, LOCKMODE mode);
 extern void pgr_do_lock_statement(bool begins);
-extern bool pgr_do_passes_lock(LOCK *lock, LOCKMODE mode);
+extern bool pgr_do_passes_lock(int process, int pid, LOCK *lock, LOCKMODE mode);
 extern bool pgr_do_forward_cancel(int pid, const uint8 *key, int length);
 
 /* May this lock concern other members?  That of a catalog's reader never does. */
@@ -912,14 +912,12 @@ pgr_lock_statement(bool begins)
 }
 
 /*
- * May this process have a lock in spite of a conflict?  The caller holds the
+ * May a process have a lock in spite of a conflict?  The caller holds the
  * lock's partition.  Raises nothing.
  */
-static inline bool
-pgr_passes_lock(LOCK *lock, LOCKMODE mode)
-{
-	return unlikely(pgr_is_helper) && pgr_do_passes_lock(lock, mode);
-}
+#define pgr_passes_lock(proc, lock, mode) \
+	(!(proc)->isRegularBackend && pgr_helper_slots() != 0 && \
+	 pgr_do_passes_lock(GetNumberFromPGProc(proc), (proc)->pid, (lock), (mode)))
 
 /* Another member may have a new value of a deferrable unique index, so all are checked again. */
 extern PGDLLIMPORT bool pgr_rechecks_unique;
