@@ -7,7 +7,7 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, sys};
 use crate::utility::{self, classify};
 use crate::worker::foreign;
-use crate::worker::two_phase::{self, Turn};
+use crate::worker::two_phase::{self, PrepareAction};
 use std::ffi::{CStr, c_char, c_void};
 
 /// See postgres_r.h.
@@ -22,15 +22,15 @@ unsafe extern "C" fn pgr_do_pre_prepare(name: *const c_char, entry: *mut *mut c_
     // SAFETY: PostgreSQL passes a C string.
     let name = unsafe { CStr::from_ptr(name) };
     let turn = boundary(|| match backend::is_helper() {
-        true => apply::two_phase::reserve(name).map(Turn::Now),
+        true => apply::two_phase::reserve(name).map(PrepareAction::Now),
         false => two_phase::pre_prepare(name),
     });
     // SAFETY: PostgreSQL passes a place for the entry; the other is a variable of this process.
     unsafe {
-        if let Turn::Now(reserved) = turn {
+        if let PrepareAction::Now(reserved) = turn {
             *entry = reserved.0;
         }
-        pgr_replayed = matches!(turn, Turn::Replaced);
+        pgr_replayed = matches!(turn, PrepareAction::Replaced);
         !pgr_replayed
     }
 }

@@ -24,7 +24,7 @@ use crate::process::databases;
 use crate::process::starting::{self, Stage};
 use crate::process::wait::{Topic, Wait};
 use newcomer::Newcomer;
-use pgr_core::coordinator::{RecoveryAction, Ticket};
+use pgr_core::coordinator::{RecoveryAction, WorkerTicket};
 use pgr_core::datadir::group_file::{self, DIR, State};
 use pgr_core::datadir::{crashes, diverged, resync_files};
 use pgr_core::gcs::egcs::members::TOO_OLD;
@@ -335,7 +335,7 @@ pub fn is_busy() -> bool {
 
 /// Waits until no other process of this server works for an earlier incarnation. Transactions that
 /// have passed may still wait for their turn; returns them by GID.
-fn quiesce() -> Result<BTreeMap<Gid, Ticket>> {
+fn quiesce() -> Result<BTreeMap<Gid, WorkerTicket>> {
     let shared = shmem::shared();
     let passed = WAIT.woken_by(Topic::Transactions).find(|| {
         interrupts::serve_interrupts()?;
@@ -356,7 +356,7 @@ fn quiesce() -> Result<BTreeMap<Gid, Ticket>> {
 
 /// Returns the transactions of this server that have passed and wait for their turn, or `None` if
 /// another process still works.
-fn passed_workers() -> Option<BTreeMap<Gid, Ticket>> {
+fn passed_workers() -> Option<BTreeMap<Gid, WorkerTicket>> {
     let mut passed = BTreeMap::new();
     let mut others = false;
     for (no, slot) in (0..).zip(shmem::shared().slots()) {
@@ -380,7 +380,7 @@ fn passed_workers() -> Option<BTreeMap<Gid, Ticket>> {
 
 fn begin_and_run(
     recovered: Gid,
-    passed: BTreeMap<Gid, Ticket>,
+    passed: BTreeMap<Gid, WorkerTicket>,
     waiting: &mut Option<SlotNo>,
     interrupted: &mut Option<PgError>,
 ) -> std::result::Result<End, String> {

@@ -10,8 +10,8 @@ pub(super) mod transfers;
 
 use super::rejoin;
 use crate::pg::{backend, elog, guc, resync, shmem, sys};
-use own_data::{Search, Verdict};
-use pgr_core::coordinator::resync::{CopyStage, Situation, Step, Turn};
+use own_data::{Replaceability, Search};
+use pgr_core::coordinator::resync::{CopyClaim, CopyStage, Situation, Step};
 use pgr_core::coordinator::{Stats, backoff};
 use pgr_core::datadir::crashes::Crashes;
 use pgr_core::datadir::resync_files::{self, Successor, Terms};
@@ -74,10 +74,10 @@ fn restart_server() -> ! {
 /// A witness's way back, within one incarnation.
 pub(super) struct Resyncer {
     reason: String,
-    turn: Turn,
+    turn: CopyClaim,
     retry_at: Option<Instant>,
     search: Search,
-    verdict: Verdict,
+    verdict: Replaceability,
     /// Whether a copy has come. It is whole after the verdict on the sealed server.
     has_arrived: bool,
     /// Why the last copy has failed, and the pause after it.
@@ -92,10 +92,10 @@ impl Resyncer {
     pub fn new(reason: &str) -> Resyncer {
         Resyncer {
             reason: reason.to_owned(),
-            turn: Turn::new(backend::now() as u32),
+            turn: CopyClaim::new(backend::now() as u32),
             retry_at: None,
             search: Search::default(),
-            verdict: Verdict::Pending,
+            verdict: Replaceability::Pending,
             has_arrived: false,
             last_error: String::new(),
             pause: None,
@@ -150,13 +150,16 @@ impl Resyncer {
             Some(Err(why)) => self.copy_failed(why),
             None => {}
         }
-        self.verdict =
-            forbidden().map_or_else(|| self.search.poll(), |why| Verdict::Kept(why.into()));
-        if let Verdict::Kept(why) = &self.verdict {
+        self.verdict = forbidden().map_or_else(
+            || self.search.poll(),
+            |why| Replaceability::Kept(why.into()),
+        );
+        if let Replaceability::Kept(why) = &self.verdict {
             transfers.end_taking(Err(why.clone()));
             transfers.take_outcome();
             self.drop_copy();
-        } else if self.verdict == Verdict::Replaceable && self.has_arrived && !self.is_whole {
+        } else if self.verdict == Replaceability::Replaceable && self.has_arrived && !self.is_whole
+        {
             let terms = Terms {
                 successor: Successor::SameMember,
                 dispensable: self.search.dispensable(),
@@ -171,7 +174,7 @@ impl Resyncer {
         } else if self.is_whole && resync::restarts_after_crash() {
             CopyStage::Whole
         } else if self.is_whole
-            || self.verdict != Verdict::Replaceable
+            || self.verdict != Replaceability::Replaceable
             || self.pause.is_some_and(|(_, end)| Instant::now() < end)
         {
             CopyStage::Barred
@@ -195,7 +198,9 @@ impl Resyncer {
     }
 
     fn is_retry_due(&mut self) -> bool {
-        if self.has_arrived || self.verdict == Verdict::Pending || guc::rejoin_interval().is_none()
+        if self.has_arrived
+            || self.verdict == Replaceability::Pending
+            || guc::rejoin_interval().is_none()
         {
             return false;
         }
@@ -213,8 +218,8 @@ impl Resyncer {
             _ if !self.is_whole && now.providers().is_empty() => {
                 format!("no member that it could copy has GID {}", now.witness.needs)
             }
-            (Verdict::Pending, _) => "it looks what a new copy would delete".into(),
-            (Verdict::Kept(obstacle), _) => {
+            (Replaceability::Pending, _) => "it looks what a new copy would delete".into(),
+            (Replaceability::Kept(obstacle), _) => {
                 format!("this server keeps its data, because {obstacle}")
             }
             _ if !now.witness.takes_turns => "a copy needs this release on all members".into(),

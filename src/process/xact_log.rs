@@ -6,7 +6,7 @@ use crate::pg::{commit_gid, shmem, transaction};
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::xact_log::entry::State;
 use pgr_core::xact_log::id::Number;
-use pgr_core::xact_log::log::Turn;
+use pgr_core::xact_log::log::GidCommit;
 use pgr_core::xact_log::message::Message;
 use std::cell::Cell;
 
@@ -40,7 +40,7 @@ pub fn before_commit() -> Result<()> {
         return Ok(());
     };
     let (group, xid) = (shmem::group().id(), transaction::xid()? as u32);
-    let turn = Turn { group, gid, xid };
+    let turn = GidCommit { group, gid, xid };
     let (origin, message) = match change {
         Change::One(origin, message) => (origin, message),
         Change::Together(counted) => return LOG.count_together(group, xid, &counted),

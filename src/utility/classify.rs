@@ -42,7 +42,7 @@ use pgr_core::shmem::part::Upkeep;
 use std::ffi::{CStr, c_char};
 use std::sync::atomic::{Ordering, fence};
 use targets::changed_tables;
-use verdict::Verdict::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
+use verdict::Classification::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
 use verdict::verdict;
 
 /// Sets `ProcessUtility_hook`. Runs in the postmaster before any library can set it.

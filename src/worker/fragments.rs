@@ -19,7 +19,7 @@ use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
 
 /// Fragments of the current transaction, once it has sent any.
-struct Ahead {
+struct SentFragments {
     of: FragmentsOf,
     /// Incarnation of the member when the transaction began to send. A later one doesn't know the
     /// fragments.
@@ -44,14 +44,14 @@ struct Rest {
 }
 
 thread_local! {
-    static AHEAD: ManuallyDrop<RefCell<Option<Ahead>>> =
+    static AHEAD: ManuallyDrop<RefCell<Option<SentFragments>>> =
         const { ManuallyDrop::new(RefCell::new(None)) };
     /// Transactions whose end was not reported to the coordinator yet.
     static UNTOLD: ManuallyDrop<RefCell<Vec<u64>>> =
         const { ManuallyDrop::new(RefCell::new(Vec::new())) };
 }
 
-fn with<T>(f: impl FnOnce(&mut Option<Ahead>) -> T) -> T {
+fn with<T>(f: impl FnOnce(&mut Option<SentFragments>) -> T) -> T {
     AHEAD.with(|ahead| f(&mut ahead.borrow_mut()))
 }
 
@@ -78,7 +78,7 @@ pub fn are_left() -> bool {
 pub fn put(taken: Taken<ChainWriter<'static>>) {
     let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
     with(|ahead| {
-        let ahead = ahead.get_or_insert_with(|| Ahead {
+        let ahead = ahead.get_or_insert_with(|| SentFragments {
             of: of(),
             incarnation,
             rest: None,

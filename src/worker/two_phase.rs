@@ -28,7 +28,7 @@ thread_local! {
 
 /// How PREPARE TRANSACTION goes on.
 #[derive(Clone, Copy)]
-pub enum Turn {
+pub enum PrepareAction {
     /// As on one server.
     Alone,
     /// With this entry, because its turn has come.
@@ -55,10 +55,10 @@ fn key(name: &CStr) -> Key {
 }
 
 /// The last step of PREPARE TRANSACTION that may fail.
-pub fn pre_prepare(name: &CStr) -> Result<Turn> {
+pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
     // PostgreSQL raises these errors next.
     if name.count_bytes() > NAME_BYTES_MAX || two_phase::limit() == 0 {
-        return Ok(Turn::Alone);
+        return Ok(PrepareAction::Alone);
     }
     guard::check_interrupts()?;
     let advisory = locks::advisory_of_transaction();
@@ -70,7 +70,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
         if !advisory.is_empty() {
             return Err(refused::prepare_alone("taken an advisory lock"));
         }
-        return prepare::check_alone().map(|()| Turn::Alone);
+        return prepare::check_alone().map(|()| PrepareAction::Alone);
     }
     two_phase::check()?;
     let in_use = || {
@@ -122,7 +122,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
         }
     })?;
     if !certified.wait_turn(true) {
-        return Ok(Turn::Replaced);
+        return Ok(PrepareAction::Replaced);
     }
     match prepare::keep_only(&listed, certified.gid)
         .and_then(|()| failover::label(transaction::xid()? as u32, certified.gid))
@@ -133,7 +133,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
             row_hashes::publish();
             PREPARING.set(Some(certified.gid));
             two_phase::set_prepares(true);
-            Ok(Turn::Now(entry))
+            Ok(PrepareAction::Now(entry))
         }
         Err(error) => {
             elog::log(
@@ -141,7 +141,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
                 &format!("a helper prepares this transaction: {error}"),
             );
             certified.give_up();
-            Ok(Turn::Replaced)
+            Ok(PrepareAction::Replaced)
         }
     }
 }

@@ -286,7 +286,7 @@ impl Host for Shared {
             }
             Effect::Placement(placement) => self.0.borrow_mut().leads = placement.subscriptions,
             Effect::View(view) => self.0.borrow_mut().view = view,
-            Effect::Fail(reason, _) | Effect::Witness(reason) => {
+            Effect::Fail(reason, _) | Effect::StoppedApplying(reason) => {
                 self.0.borrow_mut().failed = Some(reason)
             }
             _ => {}

@@ -246,7 +246,7 @@ impl Server {
                 ctx.trace(|| format!("{me} failed: {reason}"));
                 ctx.outdated.push(self.site);
             }
-            Effect::Witness(reason) => {
+            Effect::StoppedApplying(reason) => {
                 assert!(self.was_poisoned, "{me} only votes: {reason}");
                 ctx.trace(|| format!("{me} only votes: {reason}"));
                 let (site, life, delay) = (self.site, self.life, ctx.rng.between(100, 8000));

@@ -21,7 +21,7 @@
 
 use super::history::History;
 use super::index::{GID_MAX, Index, Slot};
-use super::reservation::{Reservations, Turn};
+use super::reservation::{ReservationState, Reservations};
 use super::{Certifier, Config};
 use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
@@ -225,14 +225,14 @@ impl Certifier {
     }
 }
 
-fn encode_turn(member: MemberId, turn: &Turn, out: &mut Vec<u8>) {
+fn encode_turn(member: MemberId, turn: &ReservationState, out: &mut Vec<u8>) {
     let (relations, position, count) = match turn {
-        Turn::Holds {
+        ReservationState::Holds {
             relations,
             position,
             seen,
         } => (&relations[..], *position, *seen),
-        Turn::Rests { left } => (&[][..], 0, *left),
+        ReservationState::Rests { left } => (&[][..], 0, *left),
     };
     out.extend_from_slice(&u64::from(member.0).to_le_bytes());
     out.extend_from_slice(&position.to_le_bytes());
@@ -244,7 +244,7 @@ fn encode_turn(member: MemberId, turn: &Turn, out: &mut Vec<u8>) {
     }
 }
 
-fn decode_turn(mut row: &[u8]) -> Result<(MemberId, Turn), DecodeError> {
+fn decode_turn(mut row: &[u8]) -> Result<(MemberId, ReservationState), DecodeError> {
     let wrong = DecodeError::Inconsistent("a reservation");
     let member = u16::try_from(number::<u64>(&mut row)?).map_err(|_| wrong)?;
     let (position, count) = (number::<u64>(&mut row)?, number::<u32>(&mut row)?);
@@ -258,8 +258,8 @@ fn decode_turn(mut row: &[u8]) -> Result<(MemberId, Turn), DecodeError> {
         }
     }
     let turn = match (position, relations.len() == length) {
-        (0, true) if length == 0 => Turn::Rests { left: count },
-        (1.., true) => Turn::Holds {
+        (0, true) if length == 0 => ReservationState::Rests { left: count },
+        (1.., true) => ReservationState::Holds {
             relations,
             position,
             seen: count,

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 /// Whether a member has a reservation, or must wait before the next one.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Turn {
+pub(super) enum ReservationState {
     /// The member has a reservation.
     Holds {
         /// The reserved relations, in ascending order.
@@ -41,7 +41,7 @@ pub(super) enum Turn {
 /// The turns of all members.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Reservations {
-    turns: BTreeMap<MemberId, Turn>,
+    turns: BTreeMap<MemberId, ReservationState>,
 }
 
 impl Reservations {
@@ -55,7 +55,7 @@ impl Reservations {
         if !fits || taken || self.turns.contains_key(&member) {
             return;
         }
-        let turn = Turn::Holds {
+        let turn = ReservationState::Holds {
             relations: wanted,
             position,
             seen: 0,
@@ -72,7 +72,7 @@ impl Reservations {
 
     /// Ends the member's reservation, if it has one.
     pub fn end(&mut self, member: MemberId) {
-        if let Some(Turn::Holds { seen, .. }) = self.turns.get(&member) {
+        if let Some(ReservationState::Holds { seen, .. }) = self.turns.get(&member) {
             self.begin_rest(member, *seen);
         }
     }
@@ -85,15 +85,15 @@ impl Reservations {
     /// Position of the member's reservation in the order, if it has one.
     pub fn position(&self, member: MemberId) -> Option<u64> {
         match self.turns.get(&member)? {
-            Turn::Holds { position, .. } => Some(*position),
-            Turn::Rests { .. } => None,
+            ReservationState::Holds { position, .. } => Some(*position),
+            ReservationState::Rests { .. } => None,
         }
     }
 
     /// Changesets of others that must be certified before the member may reserve anything.
     pub fn rest(&self, member: MemberId) -> u32 {
         match self.turns.get(&member) {
-            Some(Turn::Rests { left }) => *left,
+            Some(ReservationState::Rests { left }) => *left,
             _ => 0,
         }
     }
@@ -126,13 +126,13 @@ impl Reservations {
         let mut over = Vec::new();
         for (member, turn) in self.turns.iter_mut().filter(|(m, _)| **m != origin) {
             match turn {
-                Turn::Holds { seen, .. } => {
+                ReservationState::Holds { seen, .. } => {
                     *seen += 1;
                     if *seen >= RESERVATION_ENTRIES {
                         over.push((*member, *seen));
                     }
                 }
-                Turn::Rests { left } => {
+                ReservationState::Rests { left } => {
                     *left -= 1;
                     if *left == 0 {
                         over.push((*member, 0));
@@ -146,19 +146,19 @@ impl Reservations {
     }
 
     /// The turns by member.
-    pub fn turns(&self) -> &BTreeMap<MemberId, Turn> {
+    pub fn turns(&self) -> &BTreeMap<MemberId, ReservationState> {
         &self.turns
     }
 
     /// Restores the turns of a checkpoint. Returns `None` if they break a rule.
-    pub fn from_turns(turns: Vec<(MemberId, Turn)>) -> Option<Reservations> {
+    pub fn from_turns(turns: Vec<(MemberId, ReservationState)>) -> Option<Reservations> {
         let mut all = Reservations::default();
         for (member, turn) in turns {
             let last = all.turns.last_key_value();
             let sound = last.is_none_or(|(before, _)| *before < member)
                 && match &turn {
-                    Turn::Rests { left } => (1..=RESERVATION_ENTRIES).contains(left),
-                    Turn::Holds {
+                    ReservationState::Rests { left } => (1..=RESERVATION_ENTRIES).contains(left),
+                    ReservationState::Holds {
                         relations, seen, ..
                     } => {
                         *seen < RESERVATION_ENTRIES
@@ -179,14 +179,14 @@ impl Reservations {
         if left == 0 {
             self.turns.remove(&member);
         } else {
-            self.turns.insert(member, Turn::Rests { left });
+            self.turns.insert(member, ReservationState::Rests { left });
         }
     }
 
     fn holder(&self, relation: u32) -> Option<MemberId> {
-        let has = |turn: &Turn| match turn {
-            Turn::Holds { relations, .. } => relations.contains(&relation),
-            Turn::Rests { .. } => false,
+        let has = |turn: &ReservationState| match turn {
+            ReservationState::Holds { relations, .. } => relations.contains(&relation),
+            ReservationState::Rests { .. } => false,
         };
         let found = self.turns.iter().find(|(_, turn)| has(turn));
         found.map(|(member, _)| *member)

@@ -6,7 +6,7 @@
 //! total order tells that, in [`Directory::uncovered`]. `certifier/README.md` lists the cases.
 
 use super::event::{Effect, GroupParameters, Outcome};
-use super::in_flight::Ticket;
+use super::in_flight::WorkerTicket;
 use super::replicated::Replicated;
 use super::step::Coordinator;
 use crate::certifier::Verdict;
@@ -193,7 +193,7 @@ impl Coordinator {
     /// Answers a session that asks for a prepared transaction in its way.
     pub(super) fn tell_holder(
         &mut self,
-        who: Ticket,
+        who: WorkerTicket,
         (hash, mode): (u64, LockMode),
         after: Gid,
         out: &mut Vec<Effect>,

@@ -3,7 +3,7 @@
 
 use super::dispatch::{Payload, Work};
 use super::event::{Effect, GcsCommand, GroupParameters, Outcome, RecoveryAction};
-use super::in_flight::{Ahead, Own, OwnWorker, Passed};
+use super::in_flight::{Auxiliary, Own, OwnWorker, Passed};
 use super::message::{self, Message, MessageError};
 use super::open_transactions::Fragments;
 use super::replicated::Replicated;
@@ -154,7 +154,7 @@ impl Coordinator {
                         _ => {}
                     }
                 }
-                if let Some(Ahead::Fragment(ticket)) = own.and_then(|own| own.ahead()) {
+                if let Some(Auxiliary::Fragment(ticket)) = own.and_then(|own| own.ahead()) {
                     match first {
                         Some(first) => self.pace(first, ticket, head.number + 1, out),
                         None => self.verdict(Some(ticket), Outcome::Fragment { kept }, out),

@@ -375,7 +375,7 @@ pub enum Effect {
     },
     /// This member can't apply a changeset, for this reason. It goes on voting, but its state is
     /// [`GroupState::Failed`]. Its helpers and the sessions of its database must end.
-    Witness(String),
+    StoppedApplying(String),
     /// This member can't continue and accepts no more writes. The text is the reason, for
     /// administrators. The state is [`GroupState::Failed`], and the core ignores all later events
     /// except for refusing requests.

@@ -8,7 +8,7 @@
 //! does no harm.
 
 use super::event::{Effect, GcsCommand, Outcome};
-use super::in_flight::Ticket;
+use super::in_flight::WorkerTicket;
 use super::message;
 use super::message::Role;
 use super::step::Coordinator;
@@ -22,7 +22,7 @@ const NOT_STREAMED: u32 = u32::MAX;
 
 #[derive(Debug)]
 struct Paced {
-    ticket: Ticket,
+    ticket: WorkerTicket,
     /// Number of fragments that were ordered, and number of those whose verdict the worker has.
     ordered: u32,
     told: u32,
@@ -61,7 +61,13 @@ impl FlowControl {
 
 impl Coordinator {
     /// Records that `ordered` fragments of a worker's transaction are in the total order.
-    pub(super) fn pace(&mut self, first: u64, ticket: Ticket, ordered: u32, out: &mut Vec<Effect>) {
+    pub(super) fn pace(
+        &mut self,
+        first: u64,
+        ticket: WorkerTicket,
+        ordered: u32,
+        out: &mut Vec<Effect>,
+    ) {
         let others = (self.view.members.iter())
             .filter(|m| m.voter && self.replicated.role(m.id) == Role::Applies)
             .map(|m| m.id)

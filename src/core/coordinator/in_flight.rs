@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A worker's multicast: (process slot, ticket).
-pub type Ticket = (u32, u64);
+pub type WorkerTicket = (u32, u64);
 
 /// A message of this member.
 #[derive(Clone, Debug)]
@@ -20,18 +20,18 @@ pub struct Own {
     /// The worker that multicast a changeset. `None` for fragments and status messages.
     worker: Option<OwnWorker>,
     /// Set for a message that goes ahead of a changeset.
-    ahead: Option<Ahead>,
+    ahead: Option<Auxiliary>,
     /// The message with its envelope.
     payload: Chunks,
 }
 
 /// A message that waits in the queue of changesets, and goes ahead of later ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ahead {
+pub enum Auxiliary {
     /// A fragment of this transaction.
-    Fragment(Ticket),
+    Fragment(WorkerTicket),
     /// No changeset follows the fragments of this transaction.
-    Drop(Ticket),
+    Drop(WorkerTicket),
     /// A message of a hot swap, or of the lock manager.
     Control,
 }
@@ -40,16 +40,16 @@ pub enum Ahead {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Asker {
     /// The worker that multicast a changeset.
-    Changeset(Ticket),
+    Changeset(WorkerTicket),
     /// The worker that sent a fragment.
-    Fragment(Ticket),
+    Fragment(WorkerTicket),
 }
 
 /// The worker that multicast a changeset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OwnWorker {
     /// Process slot and ticket of the multicast.
-    pub ticket: Ticket,
+    pub ticket: WorkerTicket,
     /// Whether the worker has given up since the message was sent.
     pub abandoned: bool,
 }
@@ -66,11 +66,11 @@ impl Own {
     }
 
     /// Set for a message that goes ahead of a changeset.
-    pub fn ahead(&self) -> Option<Ahead> {
+    pub fn ahead(&self) -> Option<Auxiliary> {
         self.ahead
     }
 
-    fn ticket(&self) -> Option<Ticket> {
+    fn ticket(&self) -> Option<WorkerTicket> {
         self.worker.map(|w| w.ticket)
     }
 
@@ -82,7 +82,7 @@ impl Own {
     /// The worker that must learn that this message was not sent.
     fn asker(&self) -> Option<Asker> {
         match self.ahead {
-            Some(Ahead::Fragment(ticket)) => Some(Asker::Fragment(ticket)),
+            Some(Auxiliary::Fragment(ticket)) => Some(Asker::Fragment(ticket)),
             _ => self.ticket().map(Asker::Changeset),
         }
     }
@@ -92,7 +92,7 @@ impl Own {
 #[derive(Clone, Debug)]
 pub struct Passed {
     /// The worker's multicast.
-    pub ticket: Ticket,
+    pub ticket: WorkerTicket,
     /// The changeset.
     pub changeset: Bytes,
     /// What it has.
@@ -130,14 +130,14 @@ pub enum Abandoned {
 /// All multicasts of this member that have not ended.
 #[derive(Debug, Default)]
 pub struct InFlight {
-    places: BTreeMap<Ticket, Place>,
+    places: BTreeMap<WorkerTicket, Place>,
     held: VecDeque<Own>,
     offered: BTreeMap<u64, Own>,
     sent: VecDeque<(u64, Own)>,
     passed: BTreeMap<Gid, Passed>,
     /// Transactions that passed under an earlier coordinator and have not been delivered to this
     /// one yet. Their workers commit them.
-    adopted: BTreeMap<Gid, Ticket>,
+    adopted: BTreeMap<Gid, WorkerTicket>,
     last_token: u64,
     last_sent: u64,
     status_out: bool,
@@ -156,12 +156,12 @@ impl InFlight {
 
     /// Adopts the transactions that passed under an earlier coordinator and whose workers still
     /// wait.
-    pub fn adopt(&mut self, passed: BTreeMap<Gid, Ticket>) {
+    pub fn adopt(&mut self, passed: BTreeMap<Gid, WorkerTicket>) {
         self.adopted = passed;
     }
 
     /// Returns the adopted worker that commits this GID, when its changeset is delivered again.
-    pub fn take_adopted(&mut self, gid: Gid) -> Option<Ticket> {
+    pub fn take_adopted(&mut self, gid: Gid) -> Option<WorkerTicket> {
         self.adopted.remove(&gid)
     }
 
@@ -186,7 +186,7 @@ impl InFlight {
     }
 
     /// Queues a worker's changeset for the engine.
-    pub fn hold(&mut self, ticket: Ticket, payload: Chunks) {
+    pub fn hold(&mut self, ticket: WorkerTicket, payload: Chunks) {
         let old = self.places.insert(ticket, Place::Held);
         assert!(
             old.is_none(),
@@ -205,7 +205,7 @@ impl InFlight {
     }
 
     /// Queues a message that goes ahead of a changeset.
-    pub fn hold_ahead(&mut self, what: Ahead, payload: Chunks) {
+    pub fn hold_ahead(&mut self, what: Auxiliary, payload: Chunks) {
         self.held.push_back(Own {
             worker: None,
             ahead: Some(what),
@@ -214,9 +214,9 @@ impl InFlight {
     }
 
     /// Removes a worker's fragments that were not sent.
-    pub fn withdraw_ahead(&mut self, ticket: Ticket) {
+    pub fn withdraw_ahead(&mut self, ticket: WorkerTicket) {
         self.held
-            .retain(|own| own.ahead != Some(Ahead::Fragment(ticket)));
+            .retain(|own| own.ahead != Some(Auxiliary::Fragment(ticket)));
     }
 
     /// Returns the oldest held message to offer it to the engine. Returns `None` while the engine
@@ -302,7 +302,7 @@ impl InFlight {
     pub fn refuse_held(&mut self) -> Vec<Asker> {
         let (stay, go) = std::mem::take(&mut self.held)
             .into_iter()
-            .partition(|own| matches!(own.ahead, Some(Ahead::Drop(_))));
+            .partition(|own| matches!(own.ahead, Some(Auxiliary::Drop(_))));
         self.held = stay;
         let go: VecDeque<Own> = go;
         go.iter().for_each(|own| self.forget(own));
@@ -311,8 +311,8 @@ impl InFlight {
 
     /// Removes all sent messages and returns their workers. This member will never learn the
     /// verdicts.
-    pub fn forget_sent(&mut self) -> Vec<Ticket> {
-        let tickets: Vec<Ticket> = self
+    pub fn forget_sent(&mut self) -> Vec<WorkerTicket> {
+        let tickets: Vec<WorkerTicket> = self
             .sent
             .drain(..)
             .filter_map(|(_, own)| own.ticket())
@@ -357,7 +357,7 @@ impl InFlight {
     }
 
     /// Handles a worker that gives up its multicast.
-    pub fn abandon(&mut self, ticket: Ticket) -> Abandoned {
+    pub fn abandon(&mut self, ticket: WorkerTicket) -> Abandoned {
         match self.places.get(&ticket) {
             None => {
                 // Without its worker, a helper commits the transaction after the delivery.

@@ -37,7 +37,7 @@ pub use event::{
     Config, Contention, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats, Outcome,
     RecoveryAction, Stats, WitnessStats,
 };
-pub use in_flight::Ticket;
+pub use in_flight::WorkerTicket;
 pub use open_transactions::Bounds;
 pub use replicated::Replicated;
 pub use step::Coordinator;

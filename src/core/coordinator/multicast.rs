@@ -3,7 +3,7 @@
 
 use super::dispatch::{Payload, Work};
 use super::event::{Effect, GcsCommand, Outcome};
-use super::in_flight::{Abandoned, Ahead, Asker, Passed, Ticket};
+use super::in_flight::{Abandoned, Asker, Auxiliary, Passed, WorkerTicket};
 use super::message;
 use super::step::Coordinator;
 use crate::certifier::pins::Step;
@@ -19,7 +19,7 @@ impl Coordinator {
     /// Accepts a changeset from a worker.
     pub(super) fn multicast(
         &mut self,
-        ticket: Ticket,
+        ticket: WorkerTicket,
         changeset: Chunks,
         claim: Option<Claim>,
         out: &mut Vec<Effect>,
@@ -44,7 +44,7 @@ impl Coordinator {
     /// Accepts a fragment from a worker whose transaction continues.
     pub(super) fn fragment(
         &mut self,
-        ticket: Ticket,
+        ticket: WorkerTicket,
         database: u32,
         fragment: Chunks,
         out: &mut Vec<Effect>,
@@ -59,20 +59,20 @@ impl Coordinator {
         let message = message::fragment_in(self.sender(), database, fragment);
         self.reported.0 = self.progress;
         self.quiet_ticks = 0;
-        let what = Ahead::Fragment(ticket);
+        let what = Auxiliary::Fragment(ticket);
         self.in_flight.hold_ahead(what, message);
         self.offer_held(out);
     }
 
     /// Announces that no changeset follows a worker's fragments. The message goes after the
     /// fragments that were sent.
-    pub(super) fn drop_fragments(&mut self, ticket: Ticket, out: &mut Vec<Effect>) {
+    pub(super) fn drop_fragments(&mut self, ticket: WorkerTicket, out: &mut Vec<Effect>) {
         self.in_flight.withdraw_ahead(ticket);
         let (worker, ticket) = ticket;
         let of = FragmentsOf { worker, ticket };
         let payload = message::drop_fragments(self.sender(), of);
         self.in_flight
-            .hold_ahead(Ahead::Drop((worker, ticket)), payload.into());
+            .hold_ahead(Auxiliary::Drop((worker, ticket)), payload.into());
         if self.sends() {
             self.offer_held(out);
         }
@@ -82,7 +82,8 @@ impl Coordinator {
     pub(super) fn swap(&mut self, content: &[u8], out: &mut Vec<Effect>) {
         if self.sends() {
             let payload = message::swap(self.sender(), content);
-            self.in_flight.hold_ahead(Ahead::Control, payload.into());
+            self.in_flight
+                .hold_ahead(Auxiliary::Control, payload.into());
             self.offer_held(out);
         }
     }
@@ -91,7 +92,8 @@ impl Coordinator {
     pub(super) fn order(&mut self, order: Order, out: &mut Vec<Effect>) {
         if self.state == GroupState::Online {
             let payload = message::locks(self.sender(), order);
-            self.in_flight.hold_ahead(Ahead::Control, payload.into());
+            self.in_flight
+                .hold_ahead(Auxiliary::Control, payload.into());
             self.offer_held(out);
         }
     }
@@ -155,7 +157,7 @@ impl Coordinator {
     }
 
     /// Handles a worker that will not commit its multicast.
-    pub(super) fn abandon(&mut self, ticket: Ticket, out: &mut Vec<Effect>) {
+    pub(super) fn abandon(&mut self, ticket: WorkerTicket, out: &mut Vec<Effect>) {
         match self.in_flight.abandon(ticket) {
             Abandoned::Over | Abandoned::Sent => {}
             Abandoned::Unsent => self.verdict(Some(ticket), Outcome::Withdrawn, out),

@@ -9,7 +9,7 @@
 //! A session that asks meanwhile, and holds nothing yet, waits for that.
 
 use super::event::{Effect, GcsCommand, Outcome};
-use super::in_flight::Ticket;
+use super::in_flight::WorkerTicket;
 use super::message::{self, Relations};
 use super::step::Coordinator;
 use crate::group_state::GroupState;
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// A message that must be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ReservationMessage {
-    Reserve(Ticket, Relations),
+    Reserve(WorkerTicket, Relations),
     Release(MemberId, u64),
     Unpin(Gid),
 }
@@ -28,7 +28,7 @@ enum ReservationMessage {
 /// A request that waits until this member may reserve relations again.
 #[derive(Debug)]
 struct DeferredReservation {
-    who: Ticket,
+    who: WorkerTicket,
     relations: Relations,
     /// Ticks since the request, and since the others have written something.
     age: u32,
@@ -51,7 +51,7 @@ pub struct Reserving {
     /// Whether the session's reservation has not been ordered yet.
     undelivered: bool,
     /// Sessions that wait for the end of another member's reservation, by relation.
-    kept_out: BTreeMap<u32, Vec<Ticket>>,
+    kept_out: BTreeMap<u32, Vec<WorkerTicket>>,
     /// Age of each reservation in ticks, since this member first saw it.
     ages: BTreeMap<(MemberId, u64), u32>,
     /// Age of the pins of each foreign commit in ticks, since this member first saw them.
@@ -61,7 +61,7 @@ pub struct Reserving {
 impl Reserving {
     /// Records the verdict on a changeset that used this member's reservation. `who` is its worker,
     /// if the changeset is our own.
-    pub fn used(&mut self, who: Option<Ticket>) {
+    pub fn used(&mut self, who: Option<WorkerTicket>) {
         if who.is_some_and(|(worker, _)| self.session == Some(worker)) {
             self.session = None;
         }
@@ -74,7 +74,7 @@ impl Reserving {
 
     /// Records that the engine has accepted the message. Returns the session that waits for its
     /// delivery.
-    pub fn sent(&mut self, token: u64) -> Option<Ticket> {
+    pub fn sent(&mut self, token: u64) -> Option<WorkerTicket> {
         match self.take(token)? {
             ReservationMessage::Reserve(who, _) => Some(who),
             ReservationMessage::Release(..) | ReservationMessage::Unpin(_) => None,
@@ -104,7 +104,7 @@ impl Coordinator {
     /// Requests a reservation of relations for this member, on behalf of a session.
     pub(super) fn reserve(
         &mut self,
-        who: Ticket,
+        who: WorkerTicket,
         relations: Relations,
         waits: bool,
         out: &mut Vec<Effect>,
@@ -171,7 +171,7 @@ impl Coordinator {
     }
 
     /// Adds a session that waits to change a relation, which another member has reserved.
-    pub(super) fn await_free(&mut self, who: Ticket, relation: u32, out: &mut Vec<Effect>) {
+    pub(super) fn await_free(&mut self, who: WorkerTicket, relation: u32, out: &mut Vec<Effect>) {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(who), Outcome::NotPrimary, out);
         }

@@ -86,7 +86,7 @@ impl Situation<'_> {
 
 /// This witness's part in taking turns.
 #[derive(Debug, Default)]
-pub struct Turn {
+pub struct CopyClaim {
     claims: bool,
     absent_ticks: u32,
     leading_ticks: u32,
@@ -94,13 +94,13 @@ pub struct Turn {
     copies: usize,
 }
 
-impl Turn {
+impl CopyClaim {
     /// Creates a turn whose first provider depends on `seed`.
     #[must_use]
-    pub fn new(seed: u32) -> Turn {
-        Turn {
+    pub fn new(seed: u32) -> CopyClaim {
+        CopyClaim {
             copies: seed as usize,
-            ..Turn::default()
+            ..CopyClaim::default()
         }
     }
 
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn of_two_witnesses_one_heals_after_the_other() {
-        let (mut second, mut third) = (Turn::default(), Turn::default());
+        let (mut second, mut third) = (CopyClaim::default(), CopyClaim::default());
         let mut tick = |roles| {
             let all = members(roles);
             (second.tick(&of(2, &all)), third.tick(&of(3, &all)))
@@ -217,7 +217,10 @@ mod tests {
 
     #[test]
     fn a_restart_waits_until_the_vote_is_spare_and_another_member_leads() {
-        let (all, mut turn) = (members(&[Applies, Resyncing, Applies]), Turn::default());
+        let (all, mut turn) = (
+            members(&[Applies, Resyncing, Applies]),
+            CopyClaim::default(),
+        );
         let mut now = of(2, &all);
         (now.copy, now.leads) = (CopyStage::Whole, true);
         now.connected = &|id| id.0 != 3;
@@ -233,7 +236,7 @@ mod tests {
     #[test]
     fn the_claim_of_a_member_that_stays_away_expires() {
         let all = members(&[Applies, Resyncing, Witness, Applies, Applies]);
-        let (mut now, mut turn) = (of(3, &all), Turn::default());
+        let (mut now, mut turn) = (of(3, &all), CopyClaim::default());
         now.connected = &|id| id.0 != 2;
         assert!((0..ABSENT_TICKS).all(|_| turn.tick(&now).is_none()));
         assert_eq!(turn.tick(&now), Some(Step::Claim));
@@ -241,7 +244,10 @@ mod tests {
 
     #[test]
     fn without_a_provider_a_witness_only_tries_again() {
-        let (all, mut turn) = (members(&[Applies, Resyncing, Witness]), Turn::default());
+        let (all, mut turn) = (
+            members(&[Applies, Resyncing, Witness]),
+            CopyClaim::default(),
+        );
         let mut now = of(2, &all);
         now.witness.needs = Gid(8);
         assert_eq!(turn.tick(&now), None);
@@ -254,7 +260,7 @@ mod tests {
 
     #[test]
     fn no_member_of_an_earlier_release_is_asked_for_a_copy() {
-        let (all, mut turn) = (members(&[Applies; 3]), Turn::default());
+        let (all, mut turn) = (members(&[Applies; 3]), CopyClaim::default());
         let mut now = of(2, &all);
         now.witness.takes_turns = false;
         assert_eq!(turn.tick(&now), None);

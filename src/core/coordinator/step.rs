@@ -7,7 +7,7 @@ use super::event::{
     Config, Effect, Event, GcsCommand, MemberStats, Outcome, RecoveryAction, Stats,
 };
 use super::fragment_window::FlowControl;
-use super::in_flight::{InFlight, Ticket};
+use super::in_flight::{InFlight, WorkerTicket};
 use super::message::{self, DigestPoint, Message, Report, Role, Sender};
 use super::replicated::Replicated;
 use super::reserving::Reserving;
@@ -111,7 +111,7 @@ impl Coordinator {
 
     /// Adopts the transactions that passed under an earlier coordinator and whose workers still
     /// wait for their turn. Must be called before the first event.
-    pub fn adopt(&mut self, passed: BTreeMap<Gid, Ticket>) {
+    pub fn adopt(&mut self, passed: BTreeMap<Gid, WorkerTicket>) {
         self.in_flight.adopt(passed);
     }
 
@@ -386,7 +386,12 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn applied(&mut self, gid: Gid, replay_for: Option<Ticket>, out: &mut Vec<Effect>) {
+    pub(super) fn applied(
+        &mut self,
+        gid: Gid,
+        replay_for: Option<WorkerTicket>,
+        out: &mut Vec<Effect>,
+    ) {
         match replay_for {
             None => self.counts.applied += 1,
             Some(ticket) => {
@@ -579,7 +584,7 @@ impl Coordinator {
 
     pub(super) fn verdict(
         &mut self,
-        ticket: Option<Ticket>,
+        ticket: Option<WorkerTicket>,
         outcome: Outcome,
         out: &mut Vec<Effect>,
     ) {

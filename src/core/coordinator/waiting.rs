@@ -9,7 +9,7 @@
 //! member tells that.
 
 use super::event::{Effect, GcsCommand, Outcome};
-use super::in_flight::Ticket;
+use super::in_flight::WorkerTicket;
 use super::message;
 use super::step::Coordinator;
 use crate::group_state::GroupState;
@@ -20,16 +20,16 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Debug, Default)]
 pub struct Waiting {
     /// Readers that came after the last question.
-    readers: Vec<Ticket>,
+    readers: Vec<WorkerTicket>,
     /// Number of the last question.
     question: u64,
     /// Readers that wait for its answer.
-    asked: Vec<Ticket>,
+    asked: Vec<WorkerTicket>,
     /// Sessions that wait for the order, each with the lowest number of an own message that serves
     /// it; ascending.
-    ordered: VecDeque<(u64, Ticket)>,
+    ordered: VecDeque<(u64, WorkerTicket)>,
     /// Writers by the GID that must be visible on all other members.
-    writers: BTreeMap<Gid, Vec<Ticket>>,
+    writers: BTreeMap<Gid, Vec<WorkerTicket>>,
     /// GIDs that sessions of other members wait for, and that this member has not reported as
     /// committed yet; ascending.
     to_report: VecDeque<Gid>,
@@ -45,7 +45,7 @@ impl Waiting {
     }
 
     /// Returns the sessions that are served by the delivery of own message `number`.
-    pub fn delivered(&mut self, number: u64) -> Vec<Ticket> {
+    pub fn delivered(&mut self, number: u64) -> Vec<WorkerTicket> {
         let served = self.ordered.partition_point(|(need, _)| *need <= number);
         self.ordered.drain(..served).map(|(_, who)| who).collect()
     }
@@ -61,7 +61,7 @@ impl Waiting {
     }
 
     /// Adds a session for which own message `number` was sent. This is the last message.
-    pub fn sent_for(&mut self, number: u64, who: Ticket) {
+    pub fn sent_for(&mut self, number: u64, who: WorkerTicket) {
         self.ordered.push_back((number, who));
     }
 
@@ -75,7 +75,7 @@ impl Waiting {
 
     /// Returns the writers whose commits are visible on all other members, which show all GIDs up
     /// to `gid`.
-    fn shown(&mut self, gid: Gid) -> Vec<Ticket> {
+    fn shown(&mut self, gid: Gid) -> Vec<WorkerTicket> {
         let later = self.writers.split_off(&gid.next());
         let served = std::mem::replace(&mut self.writers, later);
         served.into_values().flatten().collect()
@@ -84,7 +84,7 @@ impl Waiting {
 
 impl Coordinator {
     /// Lets a reader wait for everything that is acknowledged now.
-    pub(super) fn read_barrier(&mut self, who: Ticket, out: &mut Vec<Effect>) {
+    pub(super) fn read_barrier(&mut self, who: WorkerTicket, out: &mut Vec<Effect>) {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(who), Outcome::NotPrimary, out);
         }
@@ -103,7 +103,7 @@ impl Coordinator {
 
     /// Lets a session wait until all messages that this member has sent are ordered. The delivery
     /// of a message that it sends from now on tells that.
-    pub(super) fn order_barrier(&mut self, who: Ticket, out: &mut Vec<Effect>) {
+    pub(super) fn order_barrier(&mut self, who: WorkerTicket, out: &mut Vec<Effect>) {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(who), Outcome::NotPrimary, out);
         }
@@ -112,7 +112,7 @@ impl Coordinator {
     }
 
     /// Lets a writer wait until its commit `gid` is visible on all members.
-    pub(super) fn await_visible_everywhere(&mut self, who: Ticket, gid: Gid) {
+    pub(super) fn await_visible_everywhere(&mut self, who: WorkerTicket, gid: Gid) {
         self.waiting.writers.entry(gid).or_default().push(who);
     }
 

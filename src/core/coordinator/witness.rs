@@ -175,7 +175,7 @@ impl Coordinator {
         self.dispatch = Dispatch::new((self.config.helpers, self.config.pool), 0, 0);
         self.state = self.state.to(GroupState::Failed);
         self.failure = Some(reason.clone());
-        out.push(Effect::Witness(reason));
+        out.push(Effect::StoppedApplying(reason));
         self.refuse_held(out);
         self.refuse_readers(out);
         self.refuse_writers(out);

@@ -38,10 +38,10 @@ struct Entry {
 
 /// The raised remote strong locks before some place in the queue, each with the slots that it waits
 /// for.
-type Ahead = BTreeMap<Key, Vec<(LockWait, BTreeSet<u32>)>>;
+type RaisedBefore = BTreeMap<Key, Vec<(LockWait, BTreeSet<u32>)>>;
 
 impl Entry {
-    fn line_up(&self, server: &impl Server, ahead: &mut Ahead) {
+    fn line_up(&self, server: &impl Server, ahead: &mut RaisedBefore) {
         if self.is_remote_lock() {
             let slots = server
                 .weak_holders(self.wait.lock)
@@ -176,7 +176,7 @@ impl RemoteLocks {
                 .entries
                 .iter()
                 .filter(|e| e.wait.lock.key == wait.lock.key);
-            let mut ahead = Ahead::new();
+            let mut ahead = RaisedBefore::new();
             same.for_each(|other| other.line_up(server, &mut ahead));
             if self.remote_locks_of(server, wait, &ahead).next().is_some() {
                 return out.push(answer(&entry, Answer::Busy {}));
@@ -192,7 +192,7 @@ impl RemoteLocks {
         &self,
         server: &impl Server,
         wait: LockWait,
-        ahead: &Ahead,
+        ahead: &RaisedBefore,
     ) -> impl Iterator<Item = (Owner, Lock)> {
         let LockWait { owner, lock, .. } = wait;
         let leader = server.leader(owner.slot);
@@ -306,7 +306,7 @@ impl RemoteLocks {
         if !std::mem::take(&mut self.is_due) {
             return;
         }
-        let (mut entries, mut ahead) = (std::mem::take(&mut self.entries), Ahead::new());
+        let (mut entries, mut ahead) = (std::mem::take(&mut self.entries), RaisedBefore::new());
         entries.retain(|entry| {
             let LockWait {
                 owner,
@@ -350,7 +350,7 @@ impl RemoteLocks {
 
     /// Who waits for whom.
     pub fn edges(&self, server: &impl Server, out: &mut Vec<Edge>) {
-        let mut ahead = Ahead::new();
+        let mut ahead = RaisedBefore::new();
         for entry in &self.entries {
             let edge = |(blocker, held)| Edge {
                 waiter: entry.wait.owner,

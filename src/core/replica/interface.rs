@@ -198,8 +198,8 @@ pub enum Effect {
     Stalled(bool),
     /// This member can't keep up with the others, or can again.
     Lagging(bool),
-    /// See [`coordinator::Effect::Witness`].
-    Witness(String),
+    /// See [`coordinator::Effect::StoppedApplying`].
+    StoppedApplying(String),
     /// No member has reached this server in time, so the incarnation must end with this error.
     GiveUp(String),
     /// See [`coordinator::Effect::Fail`].

@@ -159,9 +159,9 @@ impl<S: Server> Replica<S> {
                 self.supervisor.view(&view, self.locks.server().reports());
                 Effect::View(view)
             }
-            Core::Witness(reason) => {
+            Core::StoppedApplying(reason) => {
                 self.locks.set_open(false);
-                Effect::Witness(reason)
+                Effect::StoppedApplying(reason)
             }
             Core::Verdict {
                 worker,

@@ -5,7 +5,7 @@ use super::control::Control;
 use super::imsg::pool::{BlockMeta, FreeLists, Pool};
 use super::imsg::queue::Ring;
 use super::members::Text;
-use super::ranges::Grant;
+use super::ranges::RangeReply;
 use super::slot_no::SlotNo;
 use super::sync::{AtomicU32, AtomicU64};
 use super::watchers::Watched;
@@ -124,7 +124,7 @@ pub struct ProcSlot {
     /// 1 while a helper applies a transaction that has no place in the order yet.
     pub streams: AtomicU32,
     /// Answer to the process's request for sequence values. Under the lock of `Sessions::ranges`.
-    pub grant: Grant,
+    pub grant: RangeReply,
     /// What it tells the lock manager without a message.
     pub backend_state: BackendLockState,
     /// Number of its last question to the lock manager. Written by the process.

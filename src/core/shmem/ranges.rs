@@ -218,7 +218,7 @@ pub enum Answer {
 /// The slot's place for the answer to its session. Protected by the same lock.
 #[repr(C)]
 #[derive(Debug, Default)]
-pub struct Grant {
+pub struct RangeReply {
     /// Ticket of the session's wait, 0 while it does not wait.
     ticket: AtomicU64,
     /// 0 while there is no answer, then `VALUES` or `ENDED`.
@@ -232,7 +232,7 @@ pub struct Grant {
 const VALUES: u32 = 1;
 const ENDED: u32 = 2;
 
-impl Grant {
+impl RangeReply {
     /// Begins a wait.
     pub fn wait(&self, ticket: u64) {
         self.answered.store(0, Ordering::Relaxed);
@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn only_who_waits_gets_an_answer_and_once() {
-        let (ranges, grant) = (Ranges::default(), Grant::default());
+        let (ranges, grant) = (Ranges::default(), RangeReply::default());
         let (first, second) = (ranges.ticket(), ranges.ticket());
         assert_ne!(first, second);
         let values = |n| Answer::Values(Gid(3), range(n, 2));

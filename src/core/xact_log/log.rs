@@ -40,7 +40,7 @@ pub trait View<E> {
 
 /// A GID at its turn, and the XID that commits it.
 #[derive(Clone, Copy, Debug)]
-pub struct Turn {
+pub struct GidCommit {
     /// The group.
     pub group: GroupId,
     /// The GID.
@@ -199,7 +199,7 @@ impl<S: Store> Log<S> {
     }
 
     /// Counts the next number, or the same one if this GID has had its turn before a crash.
-    pub fn count(&self, turn: Turn, state: State) -> Result<Number, S::Error> {
+    pub fn count(&self, turn: GidCommit, state: State) -> Result<Number, S::Error> {
         self.count_all(turn, [turn.gid].into_iter(), state)
     }
 
@@ -211,7 +211,7 @@ impl<S: Store> Log<S> {
         xid: u32,
         all: &[(Gid, u64)],
     ) -> Result<(), S::Error> {
-        let turn = Turn {
+        let turn = GidCommit {
             group,
             gid: all[0].0,
             xid,
@@ -240,7 +240,7 @@ impl<S: Store> Log<S> {
     /// Counts `gids`, of which that of the turn is the first. Returns its number.
     fn count_all(
         &self,
-        turn: Turn,
+        turn: GidCommit,
         gids: impl Iterator<Item = Gid>,
         state: State,
     ) -> Result<Number, S::Error> {

@@ -1,7 +1,7 @@
 use super::entry::{BACK_MAX, Entry, State};
 use super::id::{self, Number};
 use super::in_memory::Words;
-use super::log::{Log, Turn, View};
+use super::log::{GidCommit, Log, View};
 use super::message::Message;
 use super::orphans::{Hold, LOOKS_AWAY, Sighting, Watch};
 use crate::codec::Codec;
@@ -30,8 +30,8 @@ fn sure<T>(result: Result<T, Infallible>) -> T {
     value
 }
 
-fn turn(gid: u64, xid: u64) -> Turn {
-    Turn {
+fn turn(gid: u64, xid: u64) -> GidCommit {
+    GidCommit {
         group: GROUP,
         gid: Gid(gid),
         xid: xid as u32,

@@ -82,7 +82,7 @@ impl PgHost {
             Effect::Stalled(false) => tell(sys::LOG, "this server is no longer stalled"),
             Effect::Lagging(true) => tell(sys::LOG, disks::LAGS),
             Effect::Lagging(false) => tell(sys::LOG, "this server keeps up again"),
-            Effect::Witness(reason) => self.witness(&reason),
+            Effect::StoppedApplying(reason) => self.witness(&reason),
             Effect::GiveUp(reason) => self.broken = Some(reason),
             Effect::Fail(reason, _) => {
                 close_database(&reason);

@@ -3,7 +3,7 @@
 //! Such a server connects as a guest, for which it needs only the secret. It has no other work, so
 //! this code waits. The copy takes the same way as that of a member that still votes.
 
-use super::own_data::{Search, Verdict};
+use super::own_data::{Replaceability, Search};
 use super::transfers::{End, Transfers};
 use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
@@ -52,9 +52,11 @@ pub fn find(
 /// Waits until it is known that this server has nothing to lose.
 pub fn await_verdict(search: &mut Search, go_on: GoOn<'_>) -> Result<(), String> {
     let look = || match check(go_on, None).map(|()| search.poll()) {
-        Ok(Verdict::Pending) => None,
-        Ok(Verdict::Replaceable) => Some(Ok(())),
-        Ok(Verdict::Kept(why)) => Some(Err(format!("this server keeps its data, because {why}"))),
+        Ok(Replaceability::Pending) => None,
+        Ok(Replaceability::Replaceable) => Some(Ok(())),
+        Ok(Replaceability::Kept(why)) => {
+            Some(Err(format!("this server keeps its data, because {why}")))
+        }
         Err(why) => Some(Err(why)),
     };
     Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN)

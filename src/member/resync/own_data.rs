@@ -99,7 +99,7 @@ fn loss(database: u32) -> Result<Option<String>> {
 
 /// Whether a copy may replace the data.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Verdict {
+pub enum Replaceability {
     /// That is not known yet.
     #[default]
     Pending,
@@ -115,28 +115,28 @@ pub struct Search {
     /// Databases that are not in the group's list, and have nothing to lose.
     dispensable: BTreeSet<u32>,
     running: Option<(u32, ToProcess)>,
-    verdict: Verdict,
+    verdict: Replaceability,
     decided: Option<Instant>,
 }
 
 impl Search {
     /// Goes on, and returns the last verdict.
-    pub fn poll(&mut self) -> Verdict {
+    pub fn poll(&mut self) -> Replaceability {
         if self.decided.is_none_or(|at| at.elapsed() >= INTERVAL) {
-            match self.advance().unwrap_or_else(Verdict::Kept) {
-                Verdict::Pending => {}
+            match self.advance().unwrap_or_else(Replaceability::Kept) {
+                Replaceability::Pending => {}
                 verdict => (self.verdict, self.decided) = (verdict, Some(Instant::now())),
             }
         }
         self.verdict.clone()
     }
 
-    fn advance(&mut self) -> std::result::Result<Verdict, String> {
+    fn advance(&mut self) -> std::result::Result<Replaceability, String> {
         if let Some((database, mut process)) = self.running.take() {
             match process.answer() {
                 Ok(None) => {
                     self.running = Some((database, process));
-                    return Ok(Verdict::Pending);
+                    return Ok(Replaceability::Pending);
                 }
                 Ok(Some(loss)) if loss.is_empty() => self.dispensable.insert(database),
                 Ok(Some(loss)) => return Err(loss),
@@ -150,10 +150,10 @@ impl Search {
         let unlisted = resync_files::unlisted(Path::new(shmem::DATA_DIR));
         let unlisted = unlisted.map_err(|e| format!("its files can't be read: {e}"))?;
         let Some(&database) = unlisted.difference(&self.dispensable).last() else {
-            return Ok(Verdict::Replaceable);
+            return Ok(Replaceability::Replaceable);
         };
         self.running = Some((database, ToProcess::start(Background::Inspector, database)?));
-        Ok(Verdict::Pending)
+        Ok(Replaceability::Pending)
     }
 
     /// Seals the server, and begins again.

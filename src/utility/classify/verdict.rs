@@ -9,13 +9,13 @@ use crate::capture::transaction;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{extensions, names, sys};
 use crate::worker::{consistency, reservation};
-use Verdict::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
+use Classification::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::CStr;
 
 const COPY_HINT: &str = "Use INSERT to change a system catalog.";
 
-pub(super) enum Verdict {
+pub(super) enum Classification {
     /// The statement needs no scope of its own. Statements that it runs are checked by themselves.
     Allowed,
     /// What the statement does to catalogs belongs to this server, or is replicated in another way.
@@ -36,7 +36,7 @@ pub(super) enum Verdict {
 pub(super) fn verdict(
     statement: *mut sys::Node,
     context: sys::ProcessUtilityContext,
-) -> Result<Verdict> {
+) -> Result<Classification> {
     // SAFETY: a node begins with its tag; below, each cast is to what the tag says.
     unsafe {
         Ok(match (*statement).type_ {
@@ -276,25 +276,25 @@ fn object_type(statement: *mut sys::Node) -> Option<sys::ObjectType> {
 }
 
 /// Checks a statement that may be about another database, which belongs to this server.
-fn on_database(statement: *mut sys::Node) -> Result<Verdict> {
+fn on_database(statement: *mut sys::Node) -> Result<Classification> {
     let is_other = names_other_database(statement)?;
     Ok(if is_other { Local } else { Schema })
 }
 
 /// Checks a statement about objects of this kind.
-fn on_kind(kind: sys::ObjectType, temporary: bool) -> Verdict {
+fn on_kind(kind: sys::ObjectType, temporary: bool) -> Classification {
     match kind {
         sys::OBJECT_TABLESPACE => Local,
         _ => temporary_if(temporary),
     }
 }
 
-fn temporary_if(temporary: bool) -> Verdict {
+fn temporary_if(temporary: bool) -> Classification {
     if temporary { Temporary } else { Schema }
 }
 
 /// CONCURRENTLY takes several transactions.
-fn concurrently(verdict: Verdict) -> Verdict {
+fn concurrently(verdict: Classification) -> Classification {
     match verdict {
         Schema => InSeveral,
         other => other,
@@ -308,7 +308,10 @@ fn detaches_concurrently(command: &sys::AlterTableCmd) -> bool {
 }
 
 /// Checks an EXPLAIN. With ANALYZE it runs the explained statement.
-fn explained(explain: &sys::ExplainStmt, context: sys::ProcessUtilityContext) -> Result<Verdict> {
+fn explained(
+    explain: &sys::ExplainStmt,
+    context: sys::ProcessUtilityContext,
+) -> Result<Classification> {
     let query = explain.query;
     let runs = has_option(explain.options, c"analyze")?;
     // SAFETY: an analyzed EXPLAIN holds a Query; the tag is looked at first.
@@ -326,7 +329,7 @@ fn explained(explain: &sys::ExplainStmt, context: sys::ProcessUtilityContext) ->
 }
 
 /// Checks a statement that creates this relation.
-fn on_new(relation: *mut sys::RangeVar) -> Result<Verdict> {
+fn on_new(relation: *mut sys::RangeVar) -> Result<Classification> {
     // SAFETY: such a statement names its relation; the schema is null or a C string.
     let temporary = unsafe {
         (*relation).relpersistence as u8 == b't'
@@ -337,21 +340,21 @@ fn on_new(relation: *mut sys::RangeVar) -> Result<Verdict> {
 }
 
 /// Checks a statement that creates a function or type with this name.
-fn on_new_name(name: *const sys::List) -> Result<Verdict> {
+fn on_new_name(name: *const sys::List) -> Result<Classification> {
     // SAFETY: a qualified name.
     let schema = names::creation_schema(unsafe { &*name })?;
     Ok(temporary_if(names::is_temporary_schema(schema)))
 }
 
 /// Checks a statement that changes an object of this kind.
-fn on_object(kind: sys::ObjectType, object: *mut sys::Node) -> Result<Verdict> {
+fn on_object(kind: sys::ObjectType, object: *mut sys::Node) -> Result<Classification> {
     let temporary = may_be_temporary(kind) && all_objects_temporary(kind, std::iter::once(object))?;
     Ok(on_kind(kind, temporary))
 }
 
 /// Checks a statement that changes this relation. If the relation doesn't exist, the statement
 /// itself reports it.
-fn on_old(relation: *mut sys::RangeVar) -> Result<Verdict> {
+fn on_old(relation: *mut sys::RangeVar) -> Result<Classification> {
     Ok(match persistence(relation)? {
         Persistence::Missing => Allowed,
         Persistence::Temporary => Temporary,
@@ -361,7 +364,7 @@ fn on_old(relation: *mut sys::RangeVar) -> Result<Verdict> {
 
 /// Checks a statement that restarts this sequence, or the sequence of an identity column of this
 /// table.
-fn on_restarted(relation: *mut sys::RangeVar) -> Result<Verdict> {
+fn on_restarted(relation: *mut sys::RangeVar) -> Result<Classification> {
     Ok(match persistence(relation)? {
         Persistence::Missing | Persistence::Permanent => Apart,
         Persistence::Temporary | Persistence::Unlogged => Local,

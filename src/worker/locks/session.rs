@@ -93,7 +93,7 @@ pub enum Asker {
 }
 
 /// A turn to write a relation (`turns.rs`).
-pub(super) struct Turn {
+pub(super) struct WriteTurn {
     /// The key for certification. Its lock GID is that of the turn's beginning, so that it can be
     /// checked against all commits since.
     pub key: Key,
@@ -126,7 +126,7 @@ pub(super) struct Transaction {
     pub(super) deferred: BTreeSet<Lock>,
     /// Its turns to write relations whose writers commit one at a time, by their locks and the
     /// flags of their keys. FOR UPDATE has the same lock as a write, but not its check.
-    pub(super) turns: BTreeMap<(Lock, u8), Turn>,
+    pub(super) turns: BTreeMap<(Lock, u8), WriteTurn>,
     /// Whether the transaction has keys of rows without an identity. Equal rows share such a key.
     pub(super) has_twins: bool,
     /// Its values of deferrable unique indexes.

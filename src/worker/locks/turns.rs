@@ -10,7 +10,7 @@
 //! function. So that one takes a turn as well, in the mode of its own key.
 
 use super::prepared;
-use super::session::{Turn, with};
+use super::session::{WriteTurn, with};
 use crate::capture::prepare;
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::pg::guard::Result;
@@ -33,7 +33,7 @@ pub(super) fn begin(lock: Lock, KeyUse { mode, flags }: KeyUse) -> Result<()> {
     };
     let changes = shmem::applied().table_changes.count(relation);
     captured::add_key(unchecked(key))?;
-    let turn = Turn {
+    let turn = WriteTurn {
         key,
         place: captured::place(),
         changes,
@@ -52,7 +52,7 @@ fn unchecked(key: Key) -> Key {
 /// Forgets the turns whose keys a rollback has taken from the writeset.
 pub(super) fn subtransaction_aborted() {
     // After very many rollbacks, a key that is still there may seem to be gone.
-    let stays = |turn: &mut Turn| {
+    let stays = |turn: &mut WriteTurn| {
         if captured::keeps(turn.place) {
             return true;
         }
@@ -102,8 +102,8 @@ pub(super) fn make_way() -> Result<()> {
 pub fn last_keys() -> Vec<Key> {
     // A helper counts before it commits, so the counts cover all that is shown by now.
     let now = captured::now();
-    let is_checked = |t: &&Turn| t.key.flags & KEY_CHECK_FROM_LOCK != 0;
-    let key = |&Turn { key, changes, .. }: &Turn| {
+    let is_checked = |t: &&WriteTurn| t.key.flags & KEY_CHECK_FROM_LOCK != 0;
+    let key = |&WriteTurn { key, changes, .. }: &WriteTurn| {
         let is_met = shmem::applied().table_changes.count(key.relation) == changes;
         let lock_gid = if is_met { now } else { key.lock_gid };
         Key { lock_gid, ..key }

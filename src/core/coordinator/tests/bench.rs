@@ -301,7 +301,7 @@ impl Bench {
     /// Returns the reason of the core's failure.
     pub fn failure(&self) -> String {
         let said = self.effects.iter().find_map(|e| match e {
-            Effect::Fail(reason, _) | Effect::Witness(reason) => Some(reason.clone()),
+            Effect::Fail(reason, _) | Effect::StoppedApplying(reason) => Some(reason.clone()),
             _ => None,
         });
         assert_eq!(self.core.state(), GroupState::Failed);

@@ -1,6 +1,6 @@
 //! Appia, by the gateway in this folder. `docs/appia-gateway.md` has the protocol.
 
-use super::protocol::{ClientId, Event, Protocol, View, frame, malformed, truncated};
+use super::protocol::{ClientId, ClientView, Event, Protocol, frame, malformed, truncated};
 use crate::gcs::options::Endpoint;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::io::{self, ErrorKind};
@@ -85,7 +85,7 @@ fn event(mut frame: Bytes) -> io::Result<Event> {
                 let id = client(&mut frame)?;
                 clients.push((id, Some(frame.try_get_u32().map_err(truncated)?)));
             }
-            Ok(Event::View(View { me, clients }))
+            Ok(Event::View(ClientView { me, clients }))
         }
         _ => Err(malformed()),
     }

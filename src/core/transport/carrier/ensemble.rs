@@ -4,7 +4,7 @@
 //! for the group and a type. Numbers have 32 bits and are big endian. A client begins in a view of
 //! its own, which merges with the others.
 
-use super::protocol::{ClientId, Event, Protocol, View, frame, malformed, truncated};
+use super::protocol::{ClientId, ClientView, Event, Protocol, frame, malformed, truncated};
 use crate::gcs::options::Endpoint;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::io;
@@ -90,13 +90,13 @@ impl Protocol for Ensemble {
 }
 
 impl Ensemble {
-    fn install(&mut self, mut header: Header) -> io::Result<View> {
+    fn install(&mut self, mut header: Header) -> io::Result<ClientView> {
         let _count = header.number()?;
         let (_version, _group, _layers) = (header.text()?, header.text()?, header.text()?);
         let (_time, _is_primary) = (header.number()?, header.number()?);
         let (_parameters, _addresses) = (header.text()?, header.texts()?);
         self.ranks = header.texts()?;
-        Ok(View {
+        Ok(ClientView {
             me: header.text()?,
             clients: self.ranks.iter().map(|id| (id.clone(), None)).collect(),
         })

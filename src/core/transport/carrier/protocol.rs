@@ -16,7 +16,7 @@ pub type ClientId = Vec<u8>;
 pub enum Event {
     /// Nothing outside the protocol.
     Handled,
-    View(View),
+    View(ClientView),
     Message(ClientId, Bytes),
     /// Nothing may be sent until the next view.
     Blocked,
@@ -24,7 +24,7 @@ pub enum Event {
 
 /// Who is in the group.
 #[derive(PartialEq, Eq, Debug)]
-pub struct View {
+pub struct ClientView {
     pub me: ClientId,
     /// With the numbers of their servers, if the system knows them.
     pub clients: Vec<(ClientId, Option<Node>)>,

@@ -5,7 +5,7 @@
 //! number holds.
 
 use super::Arrival;
-use super::protocol::{ClientId, View};
+use super::protocol::{ClientId, ClientView};
 use crate::gcs::streams::Node;
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl Roster {
         }
     }
 
-    pub fn install(&mut self, view: View) -> Option<Arrival> {
+    pub fn install(&mut self, view: ClientView) -> Option<Arrival> {
         let mut before = std::mem::take(&mut self.clients);
         for (id, node) in view.clients {
             let named = node.map(|node| Announcement {
@@ -101,8 +101,8 @@ mod tests {
     use super::*;
 
     /// A view of client 0, in which all others want number 2.
-    fn view(others: &[u8]) -> View {
-        View {
+    fn view(others: &[u8]) -> ClientView {
+        ClientView {
             me: vec![0],
             clients: others.iter().map(|id| (vec![*id], Some(2))).collect(),
         }

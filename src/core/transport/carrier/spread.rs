@@ -4,7 +4,7 @@
 //! and a random part, as in `#p1-3fa#machine`. So a server can be in two groups, and is not taken
 //! for its earlier process.
 
-use super::protocol::{Event, Protocol, View, frame, malformed};
+use super::protocol::{ClientView, Event, Protocol, frame, malformed};
 use crate::gcs::options::{Endpoint, SPREAD_GROUP_BYTES_MAX};
 use crate::gcs::streams::Node;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -138,7 +138,7 @@ impl Spread {
             Event::Message(sender, data)
         } else if kind & MEMBERSHIP != 0 && sender == self.group {
             let names = frame[HEADER_BYTES..].chunks(NAME_BYTES).map(unpadded);
-            Event::View(View {
+            Event::View(ClientView {
                 me: self.name.clone(),
                 clients: names.map(|name| (name.clone(), node(&name))).collect(),
             })
