@@ -1,10 +1,11 @@
 //! Keeps the former process of a singleton (`process/singleton.rs`) from committing.
 //!
-//! Its member may not know yet that another one runs the worker. So the successor first writes a
-//! key, and every changeset of the worker or of its followers locks that key. A changeset whose
-//! snapshot GID is below the successor's then fails certification. One with a later snapshot GID is
-//! never sent, because its member has learned of the change before it applied that GID. For a
-//! follower on another member, a message beside the successor's key brings that news.
+//! The former process's member may not know yet that another member runs the worker. So the
+//! successor first writes a key, and every changeset of the worker or of its followers locks that
+//! key. A changeset whose snapshot GID is below the successor's then fails certification. One with
+//! a later snapshot GID is never sent, because its member has learned of the change before it
+//! applied that GID. For a follower on another member, a message beside the successor's key brings
+//! that news.
 
 use super::{barrier, detached, errors};
 use crate::capture::message::TAKEOVER;

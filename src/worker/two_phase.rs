@@ -33,7 +33,7 @@ pub enum PrepareAction {
     Alone,
     /// With this entry, because its turn has come.
     Now(Reserved),
-    /// It is rolled back here, and a helper prepares it.
+    /// The session rolls the transaction back, and a helper prepares it.
     Replaced,
 }
 

@@ -38,9 +38,9 @@ impl Hold {
 pub struct Slot {
     /// GID at which the slot was announced. A later slot of the same name has another id.
     pub id: Gid,
-    /// Its name.
+    /// Name of the slot.
     pub name: Vec<u8>,
-    /// Number of its database.
+    /// Number of the slot's database.
     pub database: u32,
     /// Name of its output plugin.
     pub plugin: Vec<u8>,
@@ -89,7 +89,7 @@ impl Slot {
         self.task != 0
     }
 
-    /// Its name, for messages.
+    /// The slot's name, for messages.
     #[must_use]
     pub fn title(&self) -> String {
         String::from_utf8_lossy(&self.name).into_owned()

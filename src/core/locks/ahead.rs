@@ -27,7 +27,7 @@ pub struct Ahead {
 /// Lets the home pass over rows that are locked or have changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Choice {
-    /// It grants so many.
+    /// The most locks that the home grants.
     pub limit: u32,
     /// The session has found the rows unchanged at this GID.
     pub seen: Gid,

@@ -30,9 +30,9 @@ pub struct FencingToken {
 /// The member that grants the locks of a space.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Home {
-    /// That member; 0 while nobody has a fencing token.
+    /// The granting member; 0 while nobody has a fencing token.
     pub member: MemberId,
-    /// Version of the directory from which that member grants them.
+    /// Version of the directory from which the member grants the locks of the space.
     pub epoch: u64,
 }
 
@@ -49,37 +49,37 @@ pub enum Order {
     Enter {},
     /// The sender returns its fencing token. None of its sessions relies on it any more.
     Leave {
-        /// That fencing token.
+        /// The fencing token that is returned.
         fencing_token: u64,
     },
     /// A fencing token expires, although sessions may not know it yet.
     Expel {
-        /// Whose.
+        /// The member that has the fencing token.
         member: MemberId,
-        /// That fencing token.
+        /// The fencing token that expires.
         fencing_token: u64,
     },
     /// The sender begins a read lease.
     Lease {},
     /// A read lease ends.
     Revoke {
-        /// Whose.
+        /// The member that has the lease.
         member: MemberId,
-        /// That lease.
+        /// The lease that ends.
         lease: u64,
     },
     /// A relation gets another home.
     Move {
-        /// Its space.
+        /// The space of the relation.
         space: Space,
         /// The new home.
         member: MemberId,
-        /// Epoch of the old one.
+        /// Epoch of the old home.
         epoch: u64,
     },
     /// The sender ends its read lease, on which it has stopped to rely.
     Return {
-        /// That lease.
+        /// The lease that is returned.
         lease: u64,
     },
     /// The sender gives up all its homes.
@@ -129,13 +129,13 @@ pub struct Claim {
     pub fencing_token: u64,
     /// Process slot of the session.
     pub slot: u32,
-    /// Its row locks up to this round end with the changeset, if it passes.
+    /// The session's row locks up to this round end with the changeset, if that passes.
     pub round: u32,
-    /// It has the group's locks for all keys of rows and relations.
+    /// Whether the transaction has the group's locks for all keys of rows and relations.
     pub is_covered: bool,
-    /// It had each of them before it used the key.
+    /// Whether the transaction had the lock of each key before it used the key.
     pub has_waited: bool,
-    /// Its COMMIT waits for the members that have a read lease.
+    /// Whether the transaction's COMMIT waits for the members that have a read lease.
     pub is_awaited: bool,
 }
 

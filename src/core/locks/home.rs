@@ -21,7 +21,7 @@ pub(super) struct Waiter {
     pub number: u64,
     pub round: u32,
     pub request: Acquire,
-    /// Its place among all requests of this home, once it waits.
+    /// The request's place among all requests of this home, once it waits.
     arrival: u64,
 }
 
@@ -36,7 +36,7 @@ impl Waiter {
         }
     }
 
-    /// Its place in a queue.
+    /// The request's place in a queue.
     fn place(&self, queue: &[Waiter]) -> usize {
         queue.partition_point(|other| other.arrival < self.arrival)
     }
@@ -57,7 +57,7 @@ impl Holders {
             .insert(self.0.partition_point(|other| *other < holder), holder);
     }
 
-    /// Those of each mode that conflicts with this one.
+    /// The holders of each mode that conflicts with `wanted`.
     fn against(&self, wanted: Mode) -> impl Iterator<Item = &[(Mode, Owner)]> {
         self.by_mode()
             .filter(move |same| same[0].0.conflicts(wanted))
@@ -93,7 +93,7 @@ impl Holders {
         own.map(|same| same[0].0).collect()
     }
 
-    /// Those `ahead` in the queue that keep a request from the key.
+    /// The waiters `ahead` in the queue that keep a request from the key.
     fn rivals(
         &self,
         waiter: &Waiter,

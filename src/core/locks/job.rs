@@ -31,7 +31,7 @@ variants!(Work {
 });
 
 impl Work {
-    /// Its index, or else its table; 0 for neither.
+    /// The index or leftover that the work is on, or else its table; 0 for none.
     #[must_use]
     pub const fn relation(self) -> u32 {
         match self {
@@ -43,7 +43,7 @@ impl Work {
         }
     }
 
-    /// Its table; 0 for none.
+    /// The table that the work is on; 0 for none.
     #[must_use]
     pub const fn table(self) -> u32 {
         match self {

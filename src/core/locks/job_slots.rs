@@ -28,9 +28,9 @@ enum Stage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(C)]
 pub struct MaintenanceWorker {
-    /// Its slot.
+    /// Process slot of the maintenance worker.
     pub slot: u32,
-    /// Its PID; 0 for no process.
+    /// PID of the maintenance worker; 0 for no process.
     pub pid: i32,
 }
 
@@ -56,7 +56,7 @@ impl JobSlot {
         Some(note)
     }
 
-    /// Its process.
+    /// The process in this job slot, if there is one.
     #[must_use]
     pub fn maintenance_worker(&self) -> Option<MaintenanceWorker> {
         Some(self.maintenance_worker).filter(|maintenance_worker| maintenance_worker.pid != 0)

@@ -51,7 +51,7 @@ impl Space {
 /// Something that can be locked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Key {
-    /// Its space.
+    /// The space that the key belongs to.
     pub space: Space,
     /// For a row, the hash that certification checks. Other keys are exact.
     pub id: u64,
@@ -338,9 +338,9 @@ impl Lock {
 /// A session of the group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Owner {
-    /// Its member.
+    /// The member that runs the session.
     pub member: MemberId,
-    /// Its process slot there.
+    /// Process slot of the session on its member.
     pub slot: u32,
 }
 
@@ -349,7 +349,7 @@ pub struct Owner {
 pub struct Held {
     /// Process slot of the session.
     pub slot: u32,
-    /// Its round.
+    /// The session's round, which tells the row locks of its transactions apart.
     pub round: u32,
     /// The lock.
     pub lock: Lock,

@@ -144,7 +144,7 @@ impl<T: Copy + Ord, const N: usize> Set<T, N> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 #[repr(C)]
 struct Borrowed {
-    /// Its first field is the sequence, so using values does not change the order of the set.
+    /// The sequence is the first field of `Values`, so using values keeps the order of the set.
     values: Values,
     last_set: Gid,
 }

@@ -286,13 +286,13 @@ pub struct BackendLockState {
     announced: AtomicU64,
     /// What [`BackendLockState::awaited_for`] reads: a local transaction in the high half.
     awaited: AtomicU64,
-    /// The number of its database.
+    /// The number of the session's database.
     database: AtomicU32,
-    /// A strong lock waits for it. Set by the manager, reset by the session.
+    /// Whether a strong lock waits for the session. Set by the manager, reset by the session.
     is_watched: AtomicBool,
-    /// It waits for a lock of the group. Only views read this.
+    /// Whether the session waits for a lock of the group. Only views read this.
     is_waiting: AtomicBool,
-    /// Its PID while it asks for a lock that it will give up without an error; otherwise 0.
+    /// The session's PID while it asks for a lock that it will give up without an error; else 0.
     yielding_pid: AtomicU32,
 }
 

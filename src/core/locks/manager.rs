@@ -78,7 +78,7 @@ pub enum Output {
     Confirm,
     /// Cancels the query of a process, or ends its session.
     Signal {
-        /// That process.
+        /// The process that gets the signal.
         pid: i32,
         /// Whether the session ends.
         terminates: bool,

@@ -117,9 +117,9 @@ pub enum Question {
     },
     /// Waits until no remote strong lock keeps out a weak lock.
     Pass {
-        /// That lock, in [`Space::REMOTE_LOCKS`].
+        /// The weak lock, in [`Space::REMOTE_LOCKS`].
         lock: Lock,
-        /// What happens while one does.
+        /// What happens while a remote strong lock keeps the weak lock out.
         wait_policy: WaitPolicy,
     },
     /// Asks for the next value of a sequence.
@@ -135,7 +135,7 @@ pub enum Question {
     Flush {},
     /// Waits until statements on all members see a GID.
     Spread {
-        /// That GID.
+        /// The GID that all members must show.
         gid: Gid,
     },
     /// Asks all members about their sessions.
@@ -148,7 +148,7 @@ pub enum Question {
     Search {},
     /// Sends a signal to a session of another member. There is no answer.
     Signal {
-        /// That member.
+        /// The member that runs the session.
         member: MemberId,
         /// Process of the session.
         pid: i32,
@@ -164,10 +164,10 @@ pub enum Question {
     Update {},
     /// Has the other members begin a job. There is no answer.
     Delegate {
-        /// That job.
+        /// The job to begin.
         job: Job,
     },
-    /// Waits for the end of that job. [`Answer::Busy`] says that it has failed somewhere.
+    /// Waits for the end of the delegated job. [`Answer::Busy`] says that it has failed somewhere.
     Collect {},
     /// Asks for the value that `Next` would get, if the unused ones reach up to `last`.
     Peek {
@@ -178,7 +178,7 @@ pub enum Question {
     },
     /// Returns values that the session has prefetched, and not used. There is no answer.
     PutBack {
-        /// Those values.
+        /// The unused values.
         values: Values,
     },
     /// Has the session's further requests ask for a loan, too. There is no answer.
@@ -217,14 +217,14 @@ variants!(Question {
 pub enum Answer {
     /// The session may go on when its member shows this GID.
     Granted {
-        /// That GID.
+        /// The GID that the session must wait for.
         gid: Gid,
     },
     /// The lock is not free, or the home has no value left.
     Busy {},
     /// The next value of the sequence.
     Value {
-        /// That value.
+        /// The value that the session gets.
         value: i64,
     },
     /// The session is in a deadlock, and must give up.

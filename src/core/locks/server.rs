@@ -12,7 +12,7 @@ use std::time::Duration;
 pub struct Transaction {
     /// Process slot of its session.
     pub slot: u32,
-    /// Its local id.
+    /// Local id of the transaction.
     pub id: u32,
 }
 

@@ -13,14 +13,14 @@ pub enum Scope {
     Locks {},
     /// The role of one session.
     Session {
-        /// Its process.
+        /// PID of the session.
         pid: i32,
     },
     /// What all sessions do.
     Activity {},
     /// The results of the job of a session.
     Job {
-        /// That session.
+        /// The session that has delegated the job.
         owner: Owner,
     },
     /// What an LSN stands for that a session has read.
@@ -47,9 +47,9 @@ variants!(Scope {
 /// The role of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Login<'a> {
-    /// The name that it had when the session began. Another role may have that by now.
+    /// The role's name when the session began. Another role may have that name by now.
     pub name: &'a [u8],
-    /// Its OID on the session's member. Release 0.3.0 knows only the name.
+    /// The role's OID on the session's member. Release 0.3.0 knows only the name.
     pub oid: Option<u32>,
 }
 
@@ -76,9 +76,9 @@ impl Login<'_> {
 /// A session as `pg_stat_activity` shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Activity {
-    /// Number of its database.
+    /// Number of the session's database.
     pub database: u32,
-    /// Its encoded [`Login`].
+    /// The session's role, as an encoded [`Login`].
     pub role: Vec<u8>,
     /// The other columns that are not null, as their numbers and texts.
     pub columns: Vec<(u8, Vec<u8>)>,
@@ -118,7 +118,7 @@ pub struct LockWait {
     pub owner: Owner,
     /// Number of the question.
     pub number: u64,
-    /// Its first lock.
+    /// The first lock that the question asks for.
     pub lock: Lock,
     /// The weak lock that the session has on the same object. Without one, a mode of rows.
     pub weak: Mode,

@@ -3,7 +3,7 @@
 //!
 //! Sessions of one member don't conflict here, because PostgreSQL lets them wait for each other. So
 //! on its home a session just records a key, unless another member has or wants one in its bucket.
-//! It does the same with the keys of a table that its member has borrowed (`loan.rs`).
+//! A session also just records the keys of a table that its member has borrowed (`loan.rs`).
 
 mod loans;
 

@@ -1,8 +1,8 @@
 //! The process that keeps this member's copies of failover slots: it has them made, moves them and
 //! drops them. It also tells the group what consumers have confirmed here, and when they have gone.
 //!
-//! It runs while the group has such slots. All it does follows from the group's list and from this
-//! server's slots, so it can end at any time.
+//! The keeper runs while the group has failover slots. All it does follows from the group's list
+//! and from this server's slots, so it can end at any time.
 
 use super::{can_hold, post};
 use crate::pg::background::Background;

@@ -1,7 +1,7 @@
 //! LOCK TABLE on a system catalog.
 //!
-//! It takes the group's strong lock, so writers of the catalog wait for it on all members. Readers
-//! wait only on its own member: they fill caches at moments when no question can be asked.
+//! LOCK TABLE takes the group's strong lock, so writers of the catalog wait for it on all members.
+//! Readers wait only on its own member: they fill caches at moments when no question can be asked.
 //!
 //! A schema change unlocks each catalog long before its COMMIT, so it may commit under another
 //! session's LOCK TABLE, as on one server. Helpers therefore pass that lock (`apply/blocked.rs`).

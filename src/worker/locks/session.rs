@@ -122,17 +122,17 @@ pub(super) struct Transaction {
     pub(super) has_overflowed: bool,
     /// The row locks that an optimistic transaction asks for only at COMMIT.
     pub(super) claims: Vec<Lock>,
-    /// The row locks that its deferred foreign keys are going to need. They are guesses.
+    /// The row locks that the transaction's deferred foreign keys will need. They are guesses.
     pub(super) deferred: BTreeSet<Lock>,
-    /// Its turns to write relations whose writers commit one at a time, by their locks and the
-    /// flags of their keys. FOR UPDATE has the same lock as a write, but not its check.
+    /// The transaction's turns to write relations whose writers commit one at a time, by lock and
+    /// flags of the key. FOR UPDATE has the same lock as a write, but not its check.
     pub(super) turns: BTreeMap<(Lock, u8), WriteTurn>,
     /// Whether the transaction has keys of rows without an identity. Equal rows share such a key.
     pub(super) has_twins: bool,
-    /// Its values of deferrable unique indexes.
+    /// The transaction's values of deferrable unique indexes.
     pub(super) deferrable: deferrable::Values,
-    /// The advisory locks that it has asked for, and that end with it. Each has the subtransaction
-    /// that has asked first.
+    /// The advisory locks that the transaction has asked for, and that end with it. Each has the
+    /// subtransaction that has asked first.
     pub(super) advisory: BTreeMap<Lock, u32>,
     pub(super) catalogs: catalog_uses::Uses,
 }

@@ -1,4 +1,14 @@
 //! Follows the directory: fencing tokens are issued and expire, and spaces get new homes.
+//!
+//! An expelled member may not know that it has lost its locks. Granting them again is still safe:
+//!
+//! - The directory depends on the total order alone. A changeset whose fencing token has expired
+//!   before it fails on all members. So locks of an expelled member are free at once.
+//! - Advisory locks also guard things outside the database. Their sessions end by a timer of their
+//!   own, and the home waits longer than that timer before it frees them.
+//! - The default home has a shorter timer, from its first confirmation after it became the default
+//!   home. So the others wait for the longer of the two: the short one from its expulsion, or the
+//!   long one from that change.
 
 use super::granting::Shard;
 use super::{Manager, Output};

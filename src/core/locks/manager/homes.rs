@@ -1,6 +1,13 @@
 //! When homes move. Each move stops the grants of its spaces for a round trip or two, and helps
 //! only if it lasts. So a relation leaves the default home only while one member has it nearly
 //! alone.
+//!
+//! The choice of a home affects only speed. A move is safe at any time, because it takes effect in
+//! the total order, and the new home learns all held locks before it grants one:
+//!
+//! - A message carries the version of the directory for which it was made. The receiver keeps it
+//!   until it has that version, and ignores what was meant for an earlier home.
+//! - A home grants nothing in a new epoch until all members with a fencing token have reported.
 
 use super::Manager;
 use crate::ids::MemberId;
@@ -13,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// No home moves while a member has been silent for so many ticks, because it would have to report.
 const QUIET_TICKS: u32 = 3;
-/// The default home follows a leader that has led for so many.
+/// The default home follows a leader that has led for this many ticks.
 const LEAD_TICKS: u32 = 20;
 /// A relation moves only if it had so many transactions in a period.
 const USES_MIN: u64 = 8;

@@ -20,7 +20,7 @@ const OWN_TURN_MAX: Duration = Duration::from_millis(500);
 /// A filter takes time to make and to send. So a table gets one only after one wish for every so
 /// many of its keys, and a session with few rows ends before that.
 const KEYS_PER_WISH: usize = 64 << 10;
-/// That count begins anew after so many ticks without a wish.
+/// The count of wishes for a table begins anew after this many ticks without a wish.
 const CROWDED_TICKS: u32 = 20;
 
 /// A table or sequence that is lent.

@@ -24,7 +24,7 @@ const START_TIMEOUT: Duration = Duration::from_millis(500);
 enum Progress {
     /// No job slot is free.
     Queued,
-    /// Its job slot, and when a process was last asked for.
+    /// The slot of the job, and when a process was last asked for.
     JobInSlot(usize, Duration),
     Finished(Option<Failure>),
 }

@@ -1,5 +1,19 @@
 //! Requests for prefetched locks and values (`ahead.rs`): on their session's member, and on their
 //! homes.
+//!
+//! A prefetched lock excludes other members like any lock, but its session may never need it. These
+//! rules keep such locks from causing deadlocks or being left behind:
+//!
+//! - A home grants prefetched locks only if they are free, and never queues for them. They are
+//!   recorded and reported like others.
+//! - A session gives them back before it waits for any lock, and at the end of its statement. It
+//!   sees their GID before it uses one.
+//! - A search for deadlocks takes them from a session that has stopped using them, since it may be
+//!   waiting outside the server. That session then asks for each lock again.
+//! - The home keeps its last grant for each session. So a withdrawal also frees the keys that the
+//!   home has made of sequence values.
+//! - A prefetched remote strong lock counts only if all members have raised it, for one version of
+//!   the directory.
 
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
@@ -19,9 +33,9 @@ const IDLE_TICKS: u32 = 3;
 struct Open {
     number: u64,
     awaited: BTreeSet<MemberId>,
-    /// Version of the directory with which it was sent.
+    /// Version of the directory with which the request was sent.
     version: u64,
-    /// Its remote strong locks, each with the number of members that have raised it.
+    /// The requested remote strong locks, each with the number of members that have raised it.
     remote_locks: BTreeMap<Lock, usize>,
     grant: Grant,
 }

@@ -14,9 +14,10 @@ const REPEAT_TICKS: u64 = 5;
 /// A member expels others only when it has been in step with the group for so many ticks. Until
 /// then their silence may be its own fault.
 const STEADY_TICKS: u32 = 3;
-/// A new leader expels its vanished predecessor after so many. It has just heard of a majority.
+/// A new leader expels its vanished predecessor after this many ticks. The leader has just heard
+/// from a majority.
 const VANISHED_TICKS: u32 = 5;
-/// It asks for another lease when it has been in step for so many.
+/// A member asks for another lease when it has been in step with the group for this many ticks.
 const LEASE_AGAIN_TICKS: u32 = 10;
 
 #[derive(Debug, Default)]

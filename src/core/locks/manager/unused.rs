@@ -1,4 +1,8 @@
 //! Values of sequences that were handed out and that nobody has used: they go back to their home.
+//!
+//! Handing them out again is safe, because nobody has seen them, and the stock takes them back only
+//! if they are still the last ones handed out. So values keep rising. The stock must also belong to
+//! the current epoch of the home. Values that it refuses only leave a gap.
 
 use super::Manager;
 use crate::ids::Gid;
@@ -8,7 +12,7 @@ use crate::locks::server::Server;
 use crate::locks::stock::Saved;
 
 impl<S: Server> Manager<S> {
-    /// Passes them to their homes. Here they wait until the stock is open.
+    /// Passes unused values to their homes. On the home itself they wait until the stock is open.
     pub(super) fn put_back_unused(&mut self) {
         // After a restart of all members, the directory still names homes that have stopped.
         if self.since() == 0
