@@ -109,8 +109,18 @@ pub fn list_locks() -> Result<Vec<Lock>> {
             .map(|table| unlisted(table, Mode::KeyShare)),
     );
     let own = group_locks::transaction_of(shmem::my_slot().0);
-    let table = channel::slot().backend_state.awaited_for(own);
-    listed.extend(table.and_then(|table| awaited(table, Mode::KeyShare)));
+    let tables: BTreeSet<u32> = match channel::slot().backend_state.awaited_for(own) {
+        Some(BackendLockState::SEVERAL_TABLES) => locks::of_relations()?
+            .iter()
+            .map(|lock| lock.relation)
+            .collect(),
+        one => one.into_iter().collect(),
+    };
+    listed.extend(
+        tables
+            .into_iter()
+            .filter_map(|table| awaited(table, Mode::KeyShare)),
+    );
     Ok(listed)
 }
 
@@ -125,10 +135,7 @@ fn awaited(table: u32, mode: Mode) -> Option<Lock> {
 
 /// Waits for the transactions that were prepared during a wait for the lockers of this table.
 pub fn await_lockers(table: u32) -> Result<()> {
-    for table in [table, BackendLockState::SEVERAL_TABLES] {
-        await_rows(awaited(table, Mode::Update).as_slice(), true)?;
-    }
-    Ok(())
+    await_rows(awaited(table, Mode::Update).as_slice(), true).map(drop)
 }
 
 /// The lock that those prepared transactions share which hold more of a table than they list.

@@ -321,8 +321,8 @@ impl BackendLockState {
         }
     }
 
-    /// Stands for an OID if a transaction is awaited for several tables. It is that of `pg_class`.
-    pub const SEVERAL_TABLES: u32 = 1259;
+    /// Stands for an OID if a transaction is awaited for several tables.
+    pub const SEVERAL_TABLES: u32 = 0;
 
     /// Notes that `WaitForLockers` waits for the end of this local transaction, because it has a
     /// lock against `lock`. Only waits for readers are noted: a prepared writer keeps its locks.

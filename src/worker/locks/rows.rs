@@ -39,7 +39,7 @@ thread_local! {
 /// What a session does if a row is locked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Policy {
-    /// It waits.
+    /// The session waits.
     Wait,
     /// SKIP LOCKED.
     Skip,
@@ -154,24 +154,27 @@ fn of_parts(catalog: u32, table: u32, mode: LockMode) -> Lock {
 }
 
 /// The same lock in PostgreSQL's lock manager, because the group's row locks let sessions of one
-/// member pass each other. No real tuple has the offset 0.
+/// member pass each other. Nothing else takes page locks on the heap of a catalog.
 fn of_parts_here(catalog: u32, table: u32, mode: LockMode) -> (sys::LOCKTAG, i32) {
     let tag = sys::LOCKTAG {
         locktag_field3: table,
-        locktag_type: sys::LOCKTAG_TUPLE as u8,
+        locktag_type: sys::LOCKTAG_PAGE as u8,
         ..locks::relation_tag(backend::database(), catalog)
     };
     (tag, Mode::of_row(mode).of_tuple().lock_number())
 }
 
-/// The permanent tables and indexes of which a row of a catalog describes a part.
+/// The permanent tables and indexes of which a row of a catalog describes a part. Tables come
+/// first, because statements lock them in that order.
 fn tables_of_part(catalog: Handle, tid: sys::ItemPointerData) -> Result<Vec<u32>> {
     let row = row_at(catalog, tid)?.filter(catalog_locks::is_part);
     let is_table = |o: &Object| o.class == sys::RelationRelationId && o.oid >= FIRST_NORMAL_OID;
     let mut tables = Vec::new();
     for table in row.iter().flat_map(Row::owners).filter(is_table) {
-        if matches!(relation::persistence_and_kind(table.oid)?.0, b'p' | b'u') {
-            tables.push(table.oid);
+        match relation::persistence_and_kind(table.oid)? {
+            (b'p' | b'u', b'i' | b'I') => tables.push(table.oid),
+            (b'p' | b'u', _) => tables.insert(0, table.oid),
+            _ => {}
         }
     }
     Ok(tables)
@@ -251,6 +254,10 @@ fn lock_parts_of(catalog: u32, table: u32, mode: LockMode, waits: bool) -> Resul
         if acquire(&[parts], objects::wait_policy(waits), true)?.is_some()
             && locks::take_if_free(table, table_mode)?
         {
+            // Others then wait for the table, and don't hold it against this session's next change.
+            if mode != LockMode::Share {
+                locks::take_if_free(table, sys::ShareUpdateExclusiveLock as i32)?;
+            }
             return Ok(true);
         }
         release(kept);
@@ -664,9 +671,9 @@ fn acquire(locks: &[Lock], wait_policy: WaitPolicy, keeps: bool) -> Result<Optio
 enum Step {
     /// The transaction has the first lock.
     Held,
-    /// It must lock the whole relation first.
+    /// The session must lock the whole relation first.
     Overflow,
-    /// It asks for these first locks, and records them or not.
+    /// The session asks for these first locks, and records them or not.
     Ask(Locks, bool),
 }
 

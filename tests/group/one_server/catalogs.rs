@@ -325,6 +325,17 @@ fn rows_of_columns_are_shared_with_each_other_and_with_maintenance() {
             waiter.ends_with("00000");
         }
     }
+    let of_index = "SELECT FROM pg_index WHERE indrelid = 't'::regclass FOR SHARE";
+    let statistics = |column| format!("ALTER TABLE t ALTER {column} SET STATISTICS 7");
+    for (first, waits, second) in [
+        ("LOCK t", of_index, "TRUNCATE t"),
+        (lock, &statistics("id"), &statistics("v")),
+    ] {
+        run(&mut writer, &format!("BEGIN; {first}"));
+        let waiter = Waiting::begin(&group, group.client(2), waits);
+        run(&mut writer, &format!("{second}; COMMIT"));
+        waiter.ends_with("00000");
+    }
 }
 
 #[test]

@@ -323,6 +323,11 @@ fn a_wait_for_the_lockers_of_a_table_outlasts_their_prepare() {
             let waits = format!("SELECT count(*) WHERE 0 = ANY (pg_blocking_pids({pid}))");
             super::await_any(&mut reader, &waits);
         }
+        run(
+            &mut other,
+            "CREATE TABLE IF NOT EXISTS apart (id int4); CREATE INDEX i ON apart (id)",
+        );
+        run(&mut other, "DROP INDEX CONCURRENTLY i");
         run(&mut reader, "COMMIT PREPARED 'reader'");
         for (_, detach) in detaches {
             detach.ends_with("00000");
