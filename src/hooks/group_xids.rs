@@ -39,11 +39,6 @@ extern "C" fn pgr_group_xmin(xid: u32, is_own: bool) -> u32 {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_group_xid_of(xid: u32) -> u32 {
-    boundary(|| group_xids::xmin(xid, false))
-}
-
-#[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_current_snapshot(running: *mut u32) -> *const u64 {
     thread_local!(static IDS: RefCell<Vec<u64>> = RefCell::default());
     let (first, count) = boundary(|| {

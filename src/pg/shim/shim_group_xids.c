@@ -16,7 +16,6 @@
 #include "utils/snapmgr.h"
 
 /* Rust.  Both return the XID itself if it has no group ID. */
-extern TransactionId pgr_group_xid_of(TransactionId xid);
 extern TransactionId pgr_group_xmin(TransactionId xid, bool is_own);
 
 bool		pgr_freezes_xmins = false;
@@ -199,7 +198,7 @@ frozen_xmin(HeapTupleHeader tuple, const HeapTupleFreeze *plan)
 	if ((plan->t_infomask & HEAP_XMIN_FROZEN) != HEAP_XMIN_FROZEN ||
 		HeapTupleHeaderXminFrozen(tuple) || !TransactionIdIsNormal(xid))
 		return xid;
-	return pgr_group_xid_of(xid);
+	return pgr_group_xmin(xid, false);
 }
 
 void
