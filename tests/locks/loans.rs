@@ -298,8 +298,8 @@ fn beside_many_keys_of_others_each_key_still_has_one_grantor() {
 #[test]
 fn a_table_is_lent_beside_a_large_transaction() {
     Group::run("filter of a large transaction", |group| {
-        // No filter has room for more.
-        let held = super::rows().min(2_000_000);
+        // The filter for more is a frame of several parts.
+        let held = super::rows().min(500_000);
         assert!((1..=held).all(|id| group.takes(AT_HOME, row(id))));
         group.wish(BORROWER, TABLE);
         let is_lent = (held + 1..held + 50).any(|id| {

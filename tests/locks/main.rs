@@ -66,12 +66,12 @@ impl Group {
         (0..3).for_each(|at| group.order(at, Order::Enter {}));
         group.settle();
         test(&mut group);
+        println!("{name}: the longest turn took {:.0?}", group.longest);
         assert!(
             group.largest < 1 << 20,
             "a frame of {} bytes",
             group.largest
         );
-        println!("{name}: the longest turn took {:.0?}", group.longest);
     }
 
     fn turn(&mut self, at: usize, work: impl FnOnce(&mut Manager<Machine>)) {
