@@ -72,7 +72,7 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
             Use::Lock(mode)
                 if mode != LockMode::KeyShare && is_catalog(oid) && waits_for_catalogs() =>
             {
-                !(lock_parts(rel, place.tid, mode, policy)?
+                !(lock_parts(rel, place.tid, mode, policy == Policy::Wait)?
                     && lock_catalog_row(oid, place.tid, usage, wait_policy, true)?)
             }
             _ => false,
@@ -218,21 +218,19 @@ fn before_part_changes(catalog: u32, tid: sys::ItemPointerData) -> Result<()> {
     Ok(())
 }
 
-/// Called before a query locks a row of a catalog. Returns false if NOWAIT finds the parts of its
-/// table taken. SKIP LOCKED goes on without them, because their holder may have another row.
+/// Called before a query locks a row of a catalog. Returns false if the parts of its table are
+/// not free, and the query doesn't wait.
 fn lock_parts(
     catalog: Handle,
     tid: sys::ItemPointerData,
     mode: LockMode,
-    policy: Policy,
+    waits: bool,
 ) -> Result<bool> {
     if !shmem::lock_state().mode().locks_catalogs() {
         return Ok(true);
     }
     for table in tables_of_part(catalog, tid)? {
-        if !lock_parts_of(relation::oid(catalog), table, mode, policy == Policy::Wait)?
-            && policy == Policy::Fail
-        {
+        if !lock_parts_of(relation::oid(catalog), table, mode, waits)? {
             return Ok(false);
         }
     }

@@ -290,6 +290,8 @@ fn a_locked_row_of_a_catalog_keeps_out_the_writers_of_all_members() {
         let lock = format!("SELECT FROM {row} FOR UPDATE NOWAIT");
         let mut holder = session(&group, 2, &format!("BEGIN; {lock}"));
         fails(&mut group.client(3), &lock, "55P03");
+        let free = format!("SELECT count(*) FROM (SELECT FROM {row} FOR UPDATE SKIP LOCKED)");
+        assert_eq!(number(&mut group.client(3), &free), 0);
         let writer = Waiting::begin(&group, group.client(3), change);
         run(&mut holder, "COMMIT");
         writer.ends_with("00000");
