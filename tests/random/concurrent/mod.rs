@@ -81,6 +81,8 @@ fn run(seed: u64, length: u64, rounds: &mut usize) -> (String, Writes) {
         println!("# {}", sql.replace('\n', "\n# "));
     }
     let range = rng.pick(&[0, 0, 1, 3, 32]);
+    // A rare kind of statement may be missing from the list by chance. The run then goes on.
+    let spare = Vec::from_iter((0..length).map(|_| statement::work(&mut rng, &schema)));
     let mut options = support::options(3);
     options.configuration.push_str(&format!(
         "deadlock_timeout = 100ms\nreplication_sequence_range = {range}\n"
@@ -91,10 +93,14 @@ fn run(seed: u64, length: u64, rounds: &mut usize) -> (String, Writes) {
         group.keep_locks_on(HOME);
     }
     let mut clients: Vec<Client> = (1..=3).map(|n| group.client(n)).collect();
-    let (mut counts, mut done, mut rows) = (BTreeMap::new(), BTreeMap::new(), 0);
+    let (mut counts, mut done, mut rows) = (BTreeMap::new(), BTreeMap::<String, u32>::new(), 0);
     let mut taken = Taken::default();
     let (mut writes, mut judge) = (Writes::default(), serialization::Judge::default());
-    for round in list.chunks(ROUND) {
+    for round in list.chunks(ROUND).chain(spare.chunks(ROUND)) {
+        let has_all = length < LENGTH || WORDS.iter().all(|word| done.contains_key(*word));
+        if *rounds * ROUND >= list.len() && has_all {
+            break;
+        }
         *rounds += 1;
         let sessions: Vec<Session> = std::thread::scope(|scope| {
             let sessions = clients.iter_mut().enumerate().map(|(member, client)| {
