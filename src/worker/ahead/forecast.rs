@@ -13,7 +13,7 @@ use crate::pg::{guess, sys, transaction};
 use crate::worker::locks::prefetch;
 use pgr_core::changeset::LockMode;
 use pgr_core::locks::ahead::PREFETCH_MAX;
-use pgr_core::locks::key::Lock;
+use pgr_core::locks::key::{Lock, Mode};
 use std::cell::Cell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,6 +64,8 @@ pub(super) struct Foreseen {
     pub changed: BTreeSet<Lock>,
     /// The locks that the AFTER triggers of the rows take.
     pub later: Vec<Lock>,
+    /// The index in `locks` at which an UPDATE is known to fail on a unique value.
+    fails_at: Option<usize>,
 }
 
 impl Foreseen {
@@ -72,6 +74,7 @@ impl Foreseen {
         ends: Vec::new(),
         changed: BTreeSet::new(),
         later: Vec::new(),
+        fails_at: None,
     };
 
     /// The number of the rows.
@@ -90,11 +93,26 @@ impl Foreseen {
         Some(self.row_at(locks.iter().filter_map(index).min()?))
     }
 
+    /// Whether the executor fails on a unique value before it needs this lock.
+    pub fn fails_before(&self, lock: Lock) -> bool {
+        self.fails_at
+            .is_some_and(|end| !self.locks[..end].contains(&lock))
+    }
+
     /// Whether no row takes several locks.
     pub fn has_one_lock_a_row(&self) -> bool {
         let starts = std::iter::once(&0).chain(&self.ends);
         starts.zip(&self.ends).all(|(start, end)| end - start <= 1)
     }
+}
+
+/// What the rows of an UPDATE have done to unique values so far.
+#[derive(Default)]
+struct MovedKeys {
+    /// The rows that have given up their value, each by the OID of the index and by its TID.
+    vacated: BTreeSet<(u32, [u16; 3])>,
+    /// The locks of the new values.
+    taken: BTreeSet<Lock>,
 }
 
 /// Collects the locks of one request, within a guess.
@@ -105,6 +123,8 @@ pub(super) struct Forecast {
     paths: BTreeMap<(u32, sys::CmdType), Rc<[Path]>>,
     table_locks: Tentative,
     opened: Vec<Handle>,
+    /// `None` unless the forecast looks for a duplicate.
+    moved: Option<MovedKeys>,
 }
 
 impl Forecast {
@@ -115,7 +135,13 @@ impl Forecast {
             paths: BTreeMap::new(),
             table_locks: Tentative::default(),
             opened: Vec::new(),
+            moved: None,
         }
+    }
+
+    /// Has the forecast look for the first row that an UPDATE makes a duplicate.
+    pub fn seek_duplicate(&mut self) {
+        self.moved = Some(MovedKeys::default());
     }
 
     /// How many more locks fit into the request.
@@ -219,7 +245,52 @@ impl Forecast {
         };
         let new = rows.new_version(target, Some(old), (&[], &[]))?;
         self.old_row(target, relation, target.tid, Use::Update(new))?;
-        self.version(rel, relation, Some(old), new)
+        let before = self.found.locks.len();
+        self.version(rel, relation, Some(old), new)?;
+        if let Some(mut moved) = self.moved.take_if(|_| self.found.locks.len() > before) {
+            let mut added = self.found.locks[before..]
+                .iter()
+                .filter(|lock| lock.mode == Mode::Insert);
+            if added.any(|lock| !moved.taken.insert(*lock))
+                || self.meets_stored_value(target, relation, (old, new), &mut moved)?
+            {
+                self.found.fails_at = Some(self.found.locks.len());
+            } else {
+                self.moved = Some(moved);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether an updated row gets a unique value that another row still has.
+    fn meets_stored_value(
+        &mut self,
+        target: &Target,
+        relation: &Relation,
+        (old, new): (Tuple, Tuple),
+        moved: &mut MovedKeys,
+    ) -> Result<bool> {
+        let rel = target.table();
+        for path in self.arbiters(target, relation)?.iter() {
+            if path.reference.is_kept(rel, old, new)? {
+                continue;
+            }
+            let entry = |tid: sys::ItemPointerData| {
+                (
+                    relation::oid(path.index),
+                    [tid.ip_blkid.bi_hi, tid.ip_blkid.bi_lo, tid.ip_posid],
+                )
+            };
+            moved.vacated.insert(entry(target.tid));
+            let found = path.reference.follow((rel, new), (rel, path.index), 1)?;
+            if found
+                .into_iter()
+                .any(|tid| !moved.vacated.contains(&entry(tid)))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Adds the locks for a new row version: those of its keys, and those of the rows that its
@@ -299,14 +370,14 @@ impl Forecast {
         })
     }
 
-    /// The ways to a row that ON CONFLICT would meet.
+    /// The ways to a row that ON CONFLICT, or the check of a new unique value, would meet.
     fn arbiters(&mut self, target: &Target, relation: &Relation) -> Result<Rc<[Path]>> {
         self.paths((relation.oid, sys::CMD_NOTHING), || {
             let identity = (relation.identity_index, &relation.identity_columns);
             let plain = relation
                 .uniques
                 .iter()
-                .filter(|u| u.source.definition().is_none());
+                .filter(|u| u.source.definition().is_none() && !u.deferrable);
             let keys = plain.map(|u| (u.index, &u.columns)).chain([identity]);
             let arbiters =
                 keys.filter(|(index, _)| *index != 0 && [0, *index].contains(&target.arbiter));

@@ -182,6 +182,9 @@ impl NodeGuess {
             let Some(busy) = self.refused.filter(|l| is_due && l.mode != Mode::Insert) else {
                 break;
             };
+            if self.foreseen().fails_before(busy) {
+                break;
+            }
             // The guess may be wrong that an UPDATE changes a key. If it does not, the executor
             // passes those who only refer to the row.
             let mode = match busy.mode {

@@ -107,6 +107,9 @@ impl Window {
         let known = |serial: &Serial| prefetch::values(values::space(serial.sequence));
         let columns: Vec<Vec<i64>> = self.open.iter().map(known).collect();
         let mut forecast = Forecast::new(self.query);
+        if self.takes_all {
+            forecast.seek_duplicate();
+        }
         for (nth, row) in self.waiting.iter().take(count).enumerate() {
             let values: Vec<i64> = columns.iter().map_while(|c| c.get(nth).copied()).collect();
             forecast.add(&self.rows, *row, (&self.open, &values))?;
