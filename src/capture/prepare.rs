@@ -112,6 +112,7 @@ pub fn list_locks() -> Result<Vec<Lock>> {
     let tables: BTreeSet<u32> = match channel::slot().backend_state.awaited_for(own) {
         Some(BackendLockState::SEVERAL_TABLES) => locks::of_relations()?
             .iter()
+            .filter(|lock| lock.modes != 0)
             .map(|lock| lock.relation)
             .collect(),
         one => one.into_iter().collect(),

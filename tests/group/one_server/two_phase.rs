@@ -301,10 +301,11 @@ fn it_takes_no_advisory_lock_that_only_its_session_has() {
 
 #[test]
 fn a_wait_for_the_lockers_of_a_table_outlasts_their_prepare() {
-    let group = whole("2pc-lockers", 3, ROOM, "");
+    let group = whole("2pc-lockers", 3, ROOM, "CREATE TABLE apart (id int4)");
     prepare(&group, 1, "unrelated", "SELECT");
     for (member, tables) in [(3, &["a"][..]), (2, &["b"]), (3, &["c", "d"])] {
-        let [mut reader, mut other] = [member, 1].map(|at| session(&group, at, "BEGIN"));
+        let [mut reader, mut other] =
+            [member, 1].map(|at| session(&group, at, "BEGIN; TABLE apart; COMMIT; BEGIN"));
         let detaches = Vec::from_iter(tables.iter().map(|t| {
             let create = format!(
                 "CREATE TABLE {t} (id int4) PARTITION BY LIST (id);
@@ -323,10 +324,7 @@ fn a_wait_for_the_lockers_of_a_table_outlasts_their_prepare() {
             let waits = format!("SELECT count(*) WHERE 0 = ANY (pg_blocking_pids({pid}))");
             super::await_any(&mut reader, &waits);
         }
-        run(
-            &mut other,
-            "CREATE TABLE IF NOT EXISTS apart (id int4); CREATE INDEX i ON apart (id)",
-        );
+        run(&mut other, "CREATE INDEX i ON apart (id)");
         run(&mut other, "DROP INDEX CONCURRENTLY i");
         run(&mut reader, "COMMIT PREPARED 'reader'");
         for (_, detach) in detaches {
