@@ -366,3 +366,10 @@ pub fn on_change(callback: sys::RelcacheCallbackFunction) -> Result<()> {
     // SAFETY: registers a function pointer.
     guard::call0(|e| unsafe { sys::pgr_shim_on_relcache(callback, e) })
 }
+
+/// Whether the table has a stored generated column.
+#[must_use]
+pub fn has_generated_columns(rel: Handle) -> bool {
+    // SAFETY: an open relation has a descriptor, whose `constr` is null or valid.
+    unsafe { (*(*rel.raw()).rd_att).constr.as_ref() }.is_some_and(|c| c.has_generated_stored)
+}

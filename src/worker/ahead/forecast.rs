@@ -13,7 +13,7 @@ use crate::pg::{guess, sys, transaction};
 use crate::worker::locks::prefetch;
 use pgr_core::changeset::LockMode;
 use pgr_core::locks::ahead::PREFETCH_MAX;
-use pgr_core::locks::key::{Lock, Mode};
+use pgr_core::locks::key::Lock;
 use std::cell::Cell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,13 +106,14 @@ impl Foreseen {
     }
 }
 
-/// What the rows of an UPDATE have done to unique values so far.
-#[derive(Default)]
-struct MovedKeys {
-    /// The rows that have given up their value, each by the OID of the index and by its TID.
-    vacated: BTreeSet<(u32, [u16; 3])>,
-    /// The locks of the new values.
-    taken: BTreeSet<Lock>,
+/// A version of a row: the OID of its table, and its TID.
+type RowId = (u32, [u16; 3]);
+
+fn row_id(rel: Handle, tid: sys::ItemPointerData) -> RowId {
+    (
+        relation::oid(rel),
+        [tid.ip_blkid.bi_hi, tid.ip_blkid.bi_lo, tid.ip_posid],
+    )
 }
 
 /// Collects the locks of one request, within a guess.
@@ -123,8 +124,8 @@ pub(super) struct Forecast {
     paths: BTreeMap<(u32, sys::CmdType), Rc<[Path]>>,
     table_locks: Tentative,
     opened: Vec<Handle>,
-    /// `None` unless the forecast looks for a duplicate.
-    moved: Option<MovedKeys>,
+    /// The rows that are updated so far, as long as the forecast looks for a duplicate.
+    updated: Option<BTreeSet<RowId>>,
 }
 
 impl Forecast {
@@ -135,13 +136,13 @@ impl Forecast {
             paths: BTreeMap::new(),
             table_locks: Tentative::default(),
             opened: Vec::new(),
-            moved: None,
+            updated: None,
         }
     }
 
     /// Has the forecast look for the first row that an UPDATE makes a duplicate.
     pub fn seek_duplicate(&mut self) {
-        self.moved = Some(MovedKeys::default());
+        self.updated = Some(BTreeSet::new());
     }
 
     /// How many more locks fit into the request.
@@ -182,6 +183,8 @@ impl Forecast {
                 self.existing(rows, &target, &relation)?;
                 // At READ COMMITTED, the executor follows a row that has changed.
                 if self.found.locks.len() == before && transaction::is_read_committed() {
+                    // The executor computes the row's new values again.
+                    self.updated = None;
                     target.tid = references::newest_version(target.table(), target.tid)?;
                     self.existing(rows, &target, &relation)?;
                     self.found.changed.extend(&self.found.locks[before..]);
@@ -247,45 +250,38 @@ impl Forecast {
         self.old_row(target, relation, target.tid, Use::Update(new))?;
         let before = self.found.locks.len();
         self.version(rel, relation, Some(old), new)?;
-        if let Some(mut moved) = self.moved.take_if(|_| self.found.locks.len() > before) {
-            let mut added = self.found.locks[before..]
-                .iter()
-                .filter(|lock| lock.mode == Mode::Insert);
-            if added.any(|lock| !moved.taken.insert(*lock))
-                || self.meets_stored_value(target, relation, (old, new), &mut moved)?
-            {
-                self.found.fails_at = Some(self.found.locks.len());
-            } else {
-                self.moved = Some(moved);
-            }
+        // A join may yield a row again, which the executor then skips.
+        let is_first = self
+            .updated
+            .as_mut()
+            .is_some_and(|all| all.insert(row_id(rel, target.tid)));
+        if is_first
+            && self.found.locks.len() > before
+            && self.is_duplicate(target, relation, new)?
+        {
+            (self.found.fails_at, self.updated) = (Some(self.found.locks.len()), None);
         }
         Ok(())
     }
 
-    /// Whether an updated row gets a unique value that another row still has.
-    fn meets_stored_value(
-        &mut self,
-        target: &Target,
-        relation: &Relation,
-        (old, new): (Tuple, Tuple),
-        moved: &mut MovedKeys,
-    ) -> Result<bool> {
+    /// Whether a row that is not updated yet is sure to have a unique value of `new`.
+    fn is_duplicate(&mut self, target: &Target, relation: &Relation, new: Tuple) -> Result<bool> {
         let rel = target.table();
+        // A guess does not compute those.
+        if relation::has_generated_columns(rel) {
+            return Ok(false);
+        }
         for path in self.arbiters(target, relation)?.iter() {
-            if path.reference.is_kept(rel, old, new)? {
-                continue;
-            }
-            let entry = |tid: sys::ItemPointerData| {
-                (
-                    relation::oid(path.index),
-                    [tid.ip_blkid.bi_hi, tid.ip_blkid.bi_lo, tid.ip_posid],
-                )
-            };
-            moved.vacated.insert(entry(target.tid));
-            let found = path.reference.follow((rel, new), (rel, path.index), 1)?;
-            if found
-                .into_iter()
-                .any(|tid| !moved.vacated.contains(&entry(tid)))
+            // Another index on the same columns may hold other values equal.
+            let index = relation::index_form(path.index);
+            if index.indisunique
+                && index.indimmediate
+                && i32::from(index.indnkeyatts) == path.reference.ncolumns
+                && let [tid] = path.reference.follow((rel, new), (rel, path.index), 1)?[..]
+                && self
+                    .updated
+                    .as_ref()
+                    .is_some_and(|all| !all.contains(&row_id(rel, tid)))
             {
                 return Ok(true);
             }
@@ -377,7 +373,7 @@ impl Forecast {
             let plain = relation
                 .uniques
                 .iter()
-                .filter(|u| u.source.definition().is_none() && !u.deferrable);
+                .filter(|u| u.source.definition().is_none());
             let keys = plain.map(|u| (u.index, &u.columns)).chain([identity]);
             let arbiters =
                 keys.filter(|(index, _)| *index != 0 && [0, *index].contains(&target.arbiter));

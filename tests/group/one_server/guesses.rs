@@ -468,22 +468,31 @@ fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
 
 #[test]
 fn a_duplicate_before_a_busy_row_fails_without_a_wait() {
-    let init = "CREATE TABLE k (id int4 PRIMARY KEY, code int4 UNIQUE);
+    let init = "CREATE TABLE k (id int4 PRIMARY KEY, code int4 UNIQUE NULLS NOT DISTINCT);
         INSERT INTO k SELECT g, g FROM generate_series(1, 6) g";
     let group = with_home("early-duplicate", init);
     let mut holder = session(&group, 1, "BEGIN; SELECT FROM k WHERE id = 6 FOR UPDATE");
     let mut client = session(&group, AWAY, "SET lock_timeout = '20s'");
-    for change in ["id = id - 1", "id = id + 1", "code = 1", "code = 100"] {
+    for change in ["id = id - 1", "id = id + 1", "code = 1"] {
         fails(
             &mut client,
             &format!("UPDATE k SET {change} WHERE id + 0 > 2"),
             "23505",
         );
     }
-    // Here each row takes the value that the one before has given up, so it is all or none.
-    let waiting = Waiting::begin(&group, group.client(AWAY), "UPDATE k SET code = code - 1");
-    run(&mut holder, "SELECT FROM k FOR UPDATE NOWAIT; COMMIT");
-    waiting.ends_with("00000");
+    run(&mut holder, "COMMIT");
+    // These make no duplicate, so they hold no row while they wait.
+    for change in [
+        "code - 1",
+        "code + 100 FROM (VALUES (1), (2))",
+        "random(1000, 2000000000)",
+    ] {
+        run(&mut holder, "BEGIN; SELECT FROM k WHERE id = 6 FOR UPDATE");
+        let update = format!("UPDATE k SET code = {change}");
+        let waiting = Waiting::begin(&group, group.client(AWAY), &update);
+        run(&mut holder, "SELECT FROM k FOR UPDATE NOWAIT; COMMIT");
+        waiting.ends_with("00000");
+    }
 }
 
 #[test]
