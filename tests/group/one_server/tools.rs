@@ -164,3 +164,21 @@ fn a_worker_that_starts_only_once_waits_for_its_database() {
         &format!("({cached}) / {before}"),
     );
 }
+
+#[test]
+fn a_brin_summary_that_fits_only_on_its_origin_is_set_aside_and_reported_elsewhere() {
+    let init = "CREATE TABLE wide (id int4 PRIMARY KEY, v text); CREATE INDEX summary ON wide USING brin (v)";
+    let group = whole("tools-brin", 3, "", init);
+    // The aborted row stays in the summary, which so needs the long value only once.
+    let insert = "BEGIN; INSERT INTO wide VALUES (1, 'a'); ROLLBACK;
+        INSERT INTO wide SELECT 2, string_agg(md5(g::text), '') FROM generate_series(1, 200) g";
+    let stock = support::stock::stock(&group, "", init);
+    run(&mut stock.connect(), insert);
+    super::fails(&mut stock.connect(), "REINDEX INDEX summary", "54000");
+
+    group.execute(3, insert);
+    let rows = "SELECT count(*) FROM wide WHERE v > 'b'";
+    assert_eq!(on_each(&group, rows), ["1"; 3]);
+    let aside = "SELECT count(*) FROM pg_stat_replication_indexes_aside";
+    assert_eq!(on_each(&group, aside), ["1", "1", "0"]);
+}

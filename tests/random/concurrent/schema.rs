@@ -393,7 +393,13 @@ fn index(
                 } else {
                     rng.pick(&["brin", "btree"])
                 };
-            let _ = writeln!(sql, "CREATE INDEX ON {table} USING {method} ({column});");
+            // Whether the longest text fits into a summary depends on the rows that a server has
+            // aborted. `one_server/tools.rs` tests that case.
+            let key = match (method, typ) {
+                ("brin", "text") => format!("left({column}, 3000)"),
+                _ => column.to_owned(),
+            };
+            let _ = writeln!(sql, "CREATE INDEX ON {table} USING {method} ({key});");
             return;
         }
         _ => return,
