@@ -125,7 +125,9 @@ fn against_wraparound(first: &Server, other: &Server) {
             autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1) AS SELECT generate_series(1, 30000) i");
     sql(
         first,
-        "DO $$BEGIN FOR i IN 1..101000 LOOP SET LOCAL replication_group_xids = off; PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END$$",
+        "DO $$BEGIN FOR i IN 1..101000 LOOP
+            IF current_setting('replication_group_xids', true) IS NOT NULL THEN SET LOCAL replication_group_xids = off; END IF;
+            PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END$$",
     );
     set(first, "autovacuum_naptime", "1s");
     await_any(
