@@ -3,7 +3,8 @@
 use super::node::{Node, RETRY_TICKS};
 use super::wire::Frame;
 use crate::ids::MemberId;
-use crate::limits::ELECTION_TICKS;
+use crate::limits::{ELECTION_TICKS, QUORUM_LOST_TICKS};
+use raft::StateRole;
 
 /// Own messages are all sent again after this many ticks without a delivery of one.
 const RESEND_TICKS: usize = ELECTION_TICKS;
@@ -37,7 +38,8 @@ impl Node {
         self.tell_gone();
         if self.may_campaign() {
             self.draw_timeout();
-            let fired = (0..if has_vanished { HASTE } else { 1 }).any(|_| self.raft.tick());
+            let hurries = has_vanished || self.has_failed_campaign();
+            let fired = (0..if hurries { HASTE } else { 1 }).any(|_| self.raft.tick());
             if fired && !self.is_leader() {
                 self.timeout_for.0 = u64::MAX;
             }
@@ -56,6 +58,25 @@ impl Node {
         if !self.is_leader() {
             self.next_transfer = 0;
         }
+    }
+
+    /// Whether this member should repeat its campaign soon. Followers notice a vanished leader at
+    /// nearly the same time, so they often split the vote, or ask one that has not noticed yet.
+    ///
+    /// A pre-vote changes no term, and its late answers still count. A real vote waits for disks,
+    /// so it is given up early only after a rejection. The haste ends after a while, because a very
+    /// slow group might never elect anybody with it.
+    fn has_failed_campaign(&self) -> bool {
+        let raft = &self.raft.raft;
+        self.silence < QUORUM_LOST_TICKS as usize
+            && match raft.state {
+                StateRole::PreCandidate => true,
+                StateRole::Candidate => {
+                    let (_, rejections, _) = raft.prs().tally_votes();
+                    rejections > 0
+                }
+                StateRole::Follower | StateRole::Leader => false,
+            }
     }
 
     /// Tells removed members that they were removed. Most hear it when they send something. But a

@@ -194,6 +194,23 @@ fn a_silent_leader_is_replaced_early_only_if_its_host_is_out_of_reach() {
 }
 
 #[test]
+fn a_split_vote_after_the_leader_has_vanished_costs_no_whole_timeout() {
+    let ticks_without_leader = |seed| {
+        let mut c = MemoryGroup::of(seed, 3);
+        c.run(2);
+        c.crash(c.leader().unwrap());
+        // Both followers tick at the same moment, so equal timeouts split the vote.
+        (1..10 * ELECTION_TICKS).find(|_| {
+            c.run(1);
+            c.leader().is_some()
+        })
+    };
+    let ticks = Vec::from_iter((0..60).map(|seed| ticks_without_leader(seed).unwrap()));
+    let late = ticks.iter().filter(|n| **n > ELECTION_TICKS * 3 / 2);
+    assert!(late.count() <= 5, "{ticks:?}");
+}
+
+#[test]
 fn a_leader_that_leaves_does_not_get_the_lead_back() {
     let mut c = MemoryGroup::of(8, 3);
     let leaving = c.leader().unwrap();
