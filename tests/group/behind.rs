@@ -21,6 +21,7 @@ INSERT INTO t SELECT i, 0, i FROM generate_series(1, 20) i;
 /// Stops member 2 while `work` runs, then lets it catch up; how many transactions its processes
 /// committed for those that the order brought.
 fn behind(group: &TestGroup, work: impl FnOnce()) -> (i64, i64) {
+    group.allow_lost_locks();
     let server = group.member(2).expect("member");
     group.wait_in_step(TIMEOUT).expect("in step");
     let applied = || -> i64 {

@@ -182,6 +182,7 @@ fn changesets_that_waited_for_a_majority_give_their_memory_back() {
     let outcomes = commits.map(|commit| commit.join().expect("session"));
     let committed = outcomes.iter().flatten().count() as u64;
     assert!(committed > 0, "{outcomes:?}");
+    group.allow_lost_locks();
     assert_eq!(group.assert_identical(), committed + 1);
     for server in [first, second] {
         wait_pool_free(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));

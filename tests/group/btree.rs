@@ -149,6 +149,7 @@ fn check_around_a_crash(group: &TestGroup, trees: i64) -> u64 {
 /// about the names.
 #[test]
 fn keys_of_each_type_find_their_place_while_pages_split_and_go() {
+    support::share_group();
     let tables = "CREATE EXTENSION amcheck;
         CREATE TABLE kinds (name text COLLATE \"und-x-icu\" PRIMARY KEY, member int4, n int4, big int8 UNIQUE, day date, at timestamptz,
             id uuid UNIQUE, long varchar COLLATE \"C\");
@@ -184,6 +185,7 @@ fn keys_of_each_type_find_their_place_while_pages_split_and_go() {
 /// Entries wait to be sorted. Whatever else the transaction does must find them in their indexes.
 #[test]
 fn triggers_and_schema_changes_find_the_entries_of_rows_before_them() {
+    support::share_group();
     let tables = "CREATE EXTENSION amcheck;
         CREATE TABLE t (id int4 PRIMARY KEY, a int4, b int4); CREATE INDEX ON t (a); CREATE INDEX goes ON t (b);
         CREATE TABLE keyless (a int4, b int4); CREATE INDEX ON keyless (a); CREATE INDEX ON keyless (b);

@@ -34,6 +34,7 @@ fn a_local_effect_marks_its_own_transaction_only() {
 
 #[test]
 fn a_primary_key_names_rows_whatever_the_replica_identity_says() {
+    support::share_group();
     let group = group(
         "identity",
         2,

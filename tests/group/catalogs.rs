@@ -60,6 +60,7 @@ fn a_grant_on_two_databases_is_replicated_for_one() {
 /// same row.
 #[test]
 fn analyze_and_helpers_change_the_same_rows() {
+    support::share_group();
     let group = group("catalogs-analyze", 2, "CREATE TABLE parent (id int4);");
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {

@@ -54,6 +54,7 @@ fn assert_two_sound_trees(group: &TestGroup) {
 
 #[test]
 fn all_members_build_an_index_beside_writers() {
+    support::share_group();
     let group = group(
         "builds",
         3,
@@ -183,6 +184,7 @@ fn an_index_that_cannot_be_built_stays_invalid_everywhere() {
 
 #[test]
 fn maintenance_does_not_wait_for_what_another_session_builds() {
+    support::share_group();
     let group = group(
         "builds-beside",
         2,

@@ -44,6 +44,7 @@ fn found(group: &TestGroup, condition: &str) -> Vec<Vec<i32>> {
 
 #[test]
 fn what_a_session_computes_is_what_all_members_store() {
+    support::share_group();
     let group = group("index-entries", 3, BY_SESSION);
     let session = "SET ROLE app; SET app.key = 'ours'; SET timezone = 'Australia/Hobart'; SET default_toast_compression = 'lz4';";
     let changes = [

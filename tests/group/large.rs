@@ -49,6 +49,7 @@ pub fn check(group: &TestGroup, rows: i64) {
 
 #[test]
 fn a_large_transaction_may_hold_changes_of_every_kind() {
+    support::share_group();
     let group = group(
         "large-kinds",
         3,

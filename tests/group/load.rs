@@ -80,6 +80,7 @@ fn pgbench_on_all_members_ends_identical() {
 
 #[test]
 fn a_hot_row_updated_from_all_members_counts_exactly() {
+    support::share_group();
     const EACH: i64 = 150;
     let group = group(
         "hotrow",

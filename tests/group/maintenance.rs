@@ -8,6 +8,7 @@ const TABLES: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int4); CREATE INDEX
 
 #[test]
 fn a_transaction_may_do_maintenance_and_more() {
+    support::share_group();
     let group = group("maintenance-block", 2, TABLES);
     group.execute(
         1,
@@ -78,6 +79,7 @@ fn a_lock_of_maintenance_in_a_function_is_judged_too() {
 
 #[test]
 fn vacuum_marks_what_was_committed_just_before() {
+    support::share_group();
     let mut options = options(2);
     options.configuration.push_str("wal_writer_delay = 10s\n");
     let group = group_with("maintenance-vacuum", options, TABLES);

@@ -24,6 +24,7 @@ fn a_commit_that_is_cut_off_ends_by_itself() {
         await_state(server, "online");
     }
     group.await_value(&group.servers[2], "SELECT count(*) FROM t", 1);
+    group.allow_lost_locks();
     group.assert_identical();
 }
 

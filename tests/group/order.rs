@@ -123,5 +123,6 @@ fn a_commit_that_waits_for_a_majority_does_not_stop_the_rest_of_the_server() {
     second.signal_all(Signal::SIGCONT).expect("go on");
     dropped.expect("dropped");
     commit.join().expect("session").expect("commit");
+    group.allow_lost_locks();
     group.assert_identical();
 }

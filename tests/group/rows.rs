@@ -25,6 +25,7 @@ CREATE INDEX ON indexed (score) WHERE score > 10;
 
 #[test]
 fn every_covered_statement_ends_the_same_on_all_members() {
+    support::share_group();
     let group = group("rows", 3, TYPES);
     // From each member in turn, with keys of its own.
     for member in 1..=3 {
@@ -152,6 +153,7 @@ fn what_is_compressed_travels_compressed() {
 
 #[test]
 fn what_one_transaction_did_is_there_and_nothing_else() {
+    support::share_group();
     let group = group(
         "rows-of-one",
         3,
@@ -202,6 +204,7 @@ fn a_transaction_that_changes_its_own_rows_again_ends_the_same(group: &TestGroup
 /// What is applied between them goes through commands of its own.
 #[test]
 fn a_row_that_is_changed_before_and_after_something_else_ends_the_same() {
+    support::share_group();
     let tables =
         "CREATE TABLE t (id int4 PRIMARY KEY, n int4); INSERT INTO t VALUES (1, 0), (2, 0);
                   CREATE TABLE whole (n int4); INSERT INTO whole VALUES (0), (0);
@@ -257,6 +260,7 @@ fn a_rollback_to_a_savepoint_removes_exactly_its_rows(group: &TestGroup) {
 
 #[test]
 fn helpers_bear_invalidations_in_the_middle_of_a_transaction() {
+    support::share_group();
     let group = group(
         "analyze",
         2,
@@ -348,6 +352,7 @@ fn what_computed_indexes_need_of_memory_is_given_back_row_by_row() {
 
 #[test]
 fn helpers_bear_indexes_that_are_made_anew_beside_them() {
+    support::share_group();
     let group = group(
         "reindex",
         2,

@@ -48,6 +48,7 @@ const CHANGES: &[&str] = &[
 
 #[test]
 fn all_members_have_the_same_catalogs() {
+    support::share_group();
     let group = group("schema", 3, "");
     for (n, sql) in CHANGES.iter().enumerate() {
         group.wait_in_step(TIMEOUT).expect("in step");
@@ -242,6 +243,7 @@ const MIGRATION: &[&str] = &[
 
 #[test]
 fn a_migration_gets_through_under_load() {
+    support::share_group();
     let group = group(
         "schema-load",
         3,
@@ -322,6 +324,7 @@ fn schema_changes_survive_crashes_and_reach_who_was_away() {
 
 #[test]
 fn maintenance_on_one_member_leaves_the_schema_equal() {
+    support::share_group();
     let group = group(
         "schema-maintenance",
         2,
@@ -507,6 +510,7 @@ fn roles_made_in_another_database_reach_all_members() {
 /// Functions of indexes run on every member, and may read what only the session has.
 #[test]
 fn an_index_is_built_with_the_settings_of_the_session() {
+    support::share_group();
     let group = group(
         "schema-settings",
         2,

@@ -4,6 +4,7 @@ use support::group;
 
 #[test]
 fn locks_of_a_sequence_do_not_stop_requests_for_values() {
+    support::share_group();
     let init = "CREATE ROLE service; CREATE SCHEMA apart; CREATE TABLE t (id serial PRIMARY KEY, n int8 GENERATED ALWAYS AS IDENTITY);
         CREATE SEQUENCE s;";
     let group = group("sequence-locks", 2, init);

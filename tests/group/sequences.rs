@@ -266,6 +266,7 @@ fn limits_hold_and_all_values_within_are_handed_out() {
 
 #[test]
 fn a_session_knows_its_own_last_value() {
+    support::share_group();
     let group = group(
         "currval",
         2,

@@ -38,6 +38,7 @@ fn rows(group: &TestGroup, but: &str) -> u64 {
 
 #[test]
 fn restart_identity_restarts_sequences_for_all_members() {
+    support::share_group();
     let group = group(
         "truncate-restart",
         3,
@@ -219,6 +220,7 @@ fn a_publication_of_a_member_has_what_others_changed() {
 /// doesn't make them too old.
 #[test]
 fn a_lock_may_be_long_before_the_change() {
+    support::share_group();
     let group = group(
         "truncate-late",
         2,

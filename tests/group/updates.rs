@@ -224,6 +224,7 @@ fn a_row_that_is_updated_again_has_one_version() {
     }
     two.signal_all(Signal::SIGCONT).expect("go on");
     group.wait_in_step(TIMEOUT).expect("in step");
+    group.allow_lost_locks();
     group.assert_identical();
     for server in group.running() {
         check_heaps(server);

@@ -17,6 +17,7 @@ const TABLES: &str = "CREATE TABLE t (id int4 GENERATED ALWAYS AS IDENTITY PRIMA
 /// Runs `first` on member 1 while the coordinator of member 2 is stopped; so there COMMIT of what
 /// `session` does is ordered behind it, and passes before it is applied.
 fn behind(group: &TestGroup, session: &str, first: &str) -> (Client, Result<(), postgres::Error>) {
+    group.allow_lost_locks();
     let server = group.member(2).expect("member");
     let sql = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'replication coordinator'";
     let coordinator: i32 = query_one(server, "postgres", sql).expect("pid");

@@ -38,6 +38,7 @@ fn ways(table: &str, k: i32) -> String {
 
 #[test]
 fn of_equal_rows_exactly_one_goes_whichever_index_there_is() {
+    support::share_group();
     let group = group("whole-rows", 3, TABLES);
     let tables = [
         "plain", "whole", "nothing", "later", "hashed", "partial", "nullable", "maybe", "listed",
@@ -64,6 +65,7 @@ fn of_equal_rows_exactly_one_goes_whichever_index_there_is() {
 /// header or a long one, with what is left of a dropped column, and without one that was added.
 #[test]
 fn a_row_is_known_however_it_is_stored() {
+    support::share_group();
     let group = group(
         "stored",
         2,
@@ -109,6 +111,7 @@ fn a_row_is_known_however_it_is_stored() {
 /// A scan for each row would take hours.
 #[test]
 fn many_changes_of_a_large_table_take_few_scans() {
+    support::share_group();
     let group = group(
         "many-rows",
         2,
@@ -131,6 +134,7 @@ fn many_changes_of_a_large_table_take_few_scans() {
 /// Sessions of all members take turns with the same rows, of which there are several of each.
 #[test]
 fn equal_rows_are_never_lost_or_doubled_under_load() {
+    support::share_group();
     let group = group(
         "equal-rows",
         3,

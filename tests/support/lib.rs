@@ -1,5 +1,5 @@
 //! What the programs of tests share. Most important is [`TestGroup`], a group of servers for one
-//! test that is removed when the test ends.
+//! test. It is removed when the test ends, unless the test calls [`share_group`].
 
 pub mod archive;
 pub mod away;
@@ -8,9 +8,12 @@ pub mod installed;
 pub mod machine;
 mod ports;
 pub mod rng;
+mod shared;
 pub mod stock;
 pub mod storms;
 pub mod wanted;
+
+pub use shared::share_group;
 
 use bytes::Bytes;
 use local_group::group::Beginning;
@@ -83,6 +86,10 @@ pub struct TestGroup {
     keeps_rule: AtomicBool,
     /// Those of its members when it came up.
     incarnations: Vec<Option<i32>>,
+    /// Whether the test causes a fault that may cost a member its locks.
+    has_faults: AtomicBool,
+    /// Set if other tests may use the group afterwards.
+    baseline: Option<shared::Baseline>,
 }
 
 /// The changesets in the group log of a member that runs, those of each member in its order.
@@ -158,6 +165,10 @@ impl Drop for TestGroup {
             let _ = group.stop_all(local_group::server::StopMode::Immediate);
             return;
         }
+        let baseline = self.baseline.take().filter(|_| !std::thread::panicking());
+        if baseline.is_some_and(|baseline| shared::keep(&group, baseline)) {
+            return;
+        }
         let dir = group.dir.clone();
         if let Err(error) = group.purge() {
             eprintln!("cleaning up {}: {error}", dir.display());
@@ -223,28 +234,58 @@ pub fn group_with_local_locks(name: &str, members: usize, init: &str) -> TestGro
 }
 
 /// The same with other options.
-pub fn group_with(name: &str, mut options: UpOptions, init: &str) -> TestGroup {
+pub fn group_with(name: &str, options: UpOptions, init: &str) -> TestGroup {
     let has_defaults =
         options.beginning == Beginning::EmptyServer && !options.configuration.contains(LOCAL_LOCKS);
     count(has_defaults);
-    let dir = std::env::temp_dir().join(format!("pgr-test-{name}-{}", std::process::id()));
+    let mut group = used_group(&options, init).unwrap_or_else(|| new_group(name, options, init));
+    group.keeps_rule.store(has_defaults, Ordering::Relaxed);
+    group.incarnations = group.current_incarnations();
+    group
+}
+
+fn with_init(options: UpOptions, dir: &std::path::Path, init: &str) -> UpOptions {
+    let file = dir.join("test.sql");
+    std::fs::write(&file, init).expect("write the init file");
+    UpOptions {
+        init: Some(file),
+        ..options
+    }
+}
+
+fn used_group(options: &UpOptions, init: &str) -> Option<TestGroup> {
+    let (used, baseline) = shared::take(options)?;
+    eprintln!("shares {}", used.dir.display());
+    let mut group = TestGroup::of(Some(used));
+    group.baseline = Some(baseline);
+    let options = with_init(options.clone(), &group.dir, init);
+    (group.fill(&group.servers[0], &options, &mut |_| {}))
+        .and_then(|()| group.wait_in_step(TIMEOUT))
+        .unwrap_or_else(|e| panic!("{e}"));
+    Some(group)
+}
+
+fn new_group(name: &str, options: UpOptions, init: &str) -> TestGroup {
+    let mut name = format!("pgr-test-{name}-{}", std::process::id());
+    // A shared group outlives its test, whose name may come again.
+    if shared::is_allowed(&options) {
+        name = format!("pgr-test-shared-{}-{}", options.port, std::process::id());
+    }
+    let dir = std::env::temp_dir().join(name);
     if dir.exists() {
         std::fs::remove_dir_all(&dir).expect("remove what an earlier run left");
     }
     std::fs::create_dir_all(&dir).expect("make the folder of the group");
-    let file = dir.join("test.sql");
-    std::fs::write(&file, init).expect("write the init file");
-    options.init = Some(file);
+    let mut options = with_init(options, &dir, init);
     let template = template();
     options.template = Some(template.0.clone());
     let made = LocalGroup::up(&dir, &options, &mut |_| {});
     // Whatever came up is cleaned up, also when the rest did not.
     let mut group = TestGroup::of(LocalGroup::open(&dir).ok());
-    group.keeps_rule.store(has_defaults, Ordering::Relaxed);
     if let Err(error) = made {
         panic!("{error}");
     }
-    group.incarnations = group.current_incarnations();
+    group.baseline = shared::baseline(&group, &options);
     group
 }
 
@@ -283,6 +324,8 @@ impl TestGroup {
             unused: &["postgres", "template1"],
             keeps_rule: AtomicBool::new(false),
             incarnations: Vec::new(),
+            has_faults: AtomicBool::new(false),
+            baseline: None,
         }
     }
 
@@ -399,6 +442,12 @@ impl TestGroup {
         self.keeps_rule.store(false, Ordering::Relaxed);
     }
 
+    /// For a test that pauses a member, or cuts it off. Sessions may be in the way of helpers once
+    /// a member has lost its locks.
+    pub fn allow_lost_locks(&self) {
+        self.has_faults.store(true, Ordering::Relaxed);
+    }
+
     fn current_incarnations(&self) -> Vec<Option<i32>> {
         let sql = "SELECT incarnation FROM pg_stat_get_replication_group()";
         let of = |server| {
@@ -423,8 +472,13 @@ impl TestGroup {
             .and_then(|mut client| client.query_one(sql, &[]))
             .expect(sql)
             .get(0);
+        let has_lost_locks = self.servers.iter().any(tells_of_fault);
+        let is_excused = has_lost_locks && self.has_faults.load(Ordering::Relaxed);
+        if has_lost_locks && !is_excused && !has_restarted() {
+            eprintln!("a member has lost its locks, which the test does not expect");
+        }
         assert!(
-            found.is_none() || self.servers.iter().any(tells_of_fault) || has_restarted(),
+            found.is_none() || is_excused || has_restarted(),
             "in the way of helpers on member {}: {found:?}",
             server.number
         );

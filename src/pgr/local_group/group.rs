@@ -338,7 +338,12 @@ impl LocalGroup {
     }
 
     /// Creates the database, and gives it its content.
-    fn fill(&self, server: &Server, options: &UpOptions, say: &mut dyn FnMut(&str)) -> Result<()> {
+    pub fn fill(
+        &self,
+        server: &Server,
+        options: &UpOptions,
+        say: &mut dyn FnMut(&str),
+    ) -> Result<()> {
         if self.database != "postgres" {
             let create = format!("CREATE DATABASE {}", quote(&self.database));
             server.execute("postgres", "creating the database", &create)?;

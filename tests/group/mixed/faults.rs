@@ -65,6 +65,7 @@ fn heal(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>) {
 }
 
 fn pause(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>) {
+    group.allow_lost_locks();
     let (server, others) = choose(group, rng, 1);
     server.signal_all(Signal::SIGSTOP).expect("pause");
     // Its clients must come back, or the test could not end with its failure.

@@ -51,6 +51,7 @@ fn another_member_shows_a_session_as_its_own_one_does() {
 /// What test runners and older tools do in place of FORCE.
 #[test]
 fn the_sessions_that_it_lists_can_be_ended_before_a_database_is_dropped() {
+    support::share_group();
     let group = whole("activity-end", 3, "", "");
     let mut admin = session(&group, 1, "CREATE DATABASE test_app");
     let mut users = [1, 2, 3].map(|member| connect(&group, member, "test_app"));
@@ -75,6 +76,7 @@ fn a_group_with_one_database_shows_one_member_until_it_is_told() {
 
 #[test]
 fn a_join_of_pg_locks_finds_the_blocker_on_every_member() {
+    support::share_group();
     let group = whole("lock-joins", 3, "", TABLE);
     let pairs = "SELECT string_agg(DISTINCT wa.application_name || '>' || ha.application_name, ' ')
         FROM pg_locks w JOIN pg_locks h

@@ -12,6 +12,7 @@ fn tries(client: &mut Client, function: &str) -> bool {
 
 #[test]
 fn they_exclude_all_members_as_long_as_on_one_server() {
+    support::share_group();
     let group = three("advisory", "");
     let mut first = session(
         &group,
@@ -105,6 +106,7 @@ fn a_holder_that_is_cut_off_has_ended_when_another_gets_the_lock() {
 
 #[test]
 fn a_holder_gets_another_mode_past_a_session_of_its_member_that_waits() {
+    support::share_group();
     let group = three("advisory-upgrade", "");
     let mut holder = session(&group, 2, "BEGIN; SELECT pg_advisory_xact_lock(1)");
     let waiting = Waiting::begin(&group, group.client(2), "SELECT pg_advisory_xact_lock(1)");

@@ -55,6 +55,7 @@ fn changes_that_lock_no_object_on_one_server_are_waited_for() {
 
 #[test]
 fn a_temporary_child_and_a_grant_take_turns() {
+    support::share_group();
     let group = three("waits-child", TABLE);
     let child = "CREATE TEMP TABLE child () INHERITS (t)";
     waits(&group, child, "GRANT SELECT ON t TO PUBLIC", "00000");
@@ -64,6 +65,7 @@ fn a_temporary_child_and_a_grant_take_turns() {
 /// PostgreSQL would give the lock back, but the changeset has a step that makes helpers take it.
 #[test]
 fn a_statement_that_finds_its_object_gone_keeps_its_lock_until_it_ends() {
+    support::share_group();
     let group = three("waits-gone", TABLE);
     let mut first = session(&group, 1, "BEGIN; ALTER TABLE t RENAME TO u");
     let second = session(&group, 2, "BEGIN");
@@ -83,6 +85,7 @@ fn a_statement_that_finds_its_object_gone_keeps_its_lock_until_it_ends() {
 
 #[test]
 fn parallel_workers_wait_and_are_waited_for() {
+    support::share_group();
     let function =
         "CREATE FUNCTION total(pause int4) RETURNS int8 PARALLEL SAFE STABLE LANGUAGE plpgsql
         AS 'DECLARE n int8 := count(*) FROM t; BEGIN PERFORM pg_sleep(pause); RETURN n; END'";
@@ -140,6 +143,7 @@ fn a_sequence_is_altered_where_it_stands_and_its_users_wait() {
 
 #[test]
 fn a_deferred_unique_value_is_waited_for_at_its_check() {
+    support::share_group();
     let group = three(
         "waits-deferred",
         "CREATE TABLE p (id int4 PRIMARY KEY, pos int4 UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO p VALUES (1, 1)",
@@ -206,6 +210,7 @@ fn a_deferred_unique_value_is_waited_for_at_its_check() {
 
 #[test]
 fn a_new_attribute_of_a_key_waits_for_the_writers_of_its_table() {
+    support::share_group();
     let init = "CREATE TYPE code AS (nr int4); CREATE TYPE wrapped AS (c code); CREATE TABLE plain (k code);
         CREATE TABLE t (k code PRIMARY KEY, v int4); INSERT INTO t VALUES (ROW(1), 0); CREATE TABLE deep (k wrapped[] UNIQUE)";
     let group = three("waits-attributes", init);
@@ -260,6 +265,7 @@ fn prepared_transactions_stop_no_helper() {
 
 #[test]
 fn statements_about_databases_wait_without_a_lock_that_helpers_need() {
+    support::share_group();
     let group = three("waits-databases", "");
     group.execute(1, "CREATE DATABASE shop");
     let (user, mut writer, mut copier) = (
@@ -299,6 +305,7 @@ fn a_database_is_not_dropped_while_its_row_is_changed() {
 
 #[test]
 fn the_wait_that_closes_a_cycle_within_a_member_ends_it() {
+    support::share_group();
     let group = three("waits-cycle", TABLE);
     let update = |id| format!("UPDATE t SET v = 1 WHERE id = {id}");
     let [first, second, mut third] =
@@ -367,6 +374,7 @@ fn the_view_counts_a_session_that_was_in_the_way() {
 
 #[test]
 fn an_index_is_not_dropped_while_it_becomes_valid() {
+    support::share_group();
     let group = three("valid-drop", TABLE);
     let pause = "CREATE FUNCTION pause() RETURNS event_trigger LANGUAGE plpgsql
             AS 'BEGIN PERFORM pg_advisory_xact_lock(1); END';

@@ -57,6 +57,7 @@ fn the_second_of_two_changes_waits_and_ends_as_on_one_server() {
 
 #[test]
 fn races_in_catalogs_give_no_serialization_failure() {
+    support::share_group();
     let group = three("catalog-races", &format!("{TABLE} {OBJECTS}"));
     everywhere(&group, 1, |session, client| {
         for n in 0..15 {
@@ -83,6 +84,7 @@ fn races_in_catalogs_give_no_serialization_failure() {
 
 #[test]
 fn grants_without_a_table_lock_wait_for_new_indexes_and_truncate() {
+    support::share_group();
     let group = three("catalog-storage", &format!("{TABLE} {OBJECTS}"));
     let grant = "GRANT SELECT ON ALL TABLES IN SCHEMA public TO a";
     for change in ["CREATE INDEX ON t (v)", "TRUNCATE t"] {
@@ -106,6 +108,7 @@ fn grants_without_a_table_lock_wait_for_new_indexes_and_truncate() {
 /// DROP TABLE locks the table of that name, finds that it was renamed meanwhile, and lets go of it.
 #[test]
 fn a_lock_that_a_schema_change_has_let_go_of_fails_nobody() {
+    support::share_group();
     let group = three("catalog-released", TABLE);
     let mut renaming = session(
         &group,
@@ -149,6 +152,7 @@ fn a_lock_that_a_schema_change_has_let_go_of_fails_nobody() {
 
 #[test]
 fn changes_of_catalogs_that_pass_each_other_on_one_server_both_commit() {
+    support::share_group();
     let init = format!("{} CREATE TYPE state AS ENUM ('new')", super::TABLE);
     let group = super::three("catalogs-pass", &init);
     for (open, beside) in [
@@ -301,6 +305,7 @@ fn a_locked_row_of_a_catalog_keeps_out_the_writers_of_all_members() {
 
 #[test]
 fn rows_of_columns_are_shared_with_each_other_and_with_maintenance() {
+    support::share_group();
     let group = three("catalog-row-sharers", TABLE);
     let share = "BEGIN; SELECT FROM pg_attribute WHERE attrelid = 't'::regclass FOR SHARE NOWAIT";
     let mut analyzer = session(&group, 1, "BEGIN; ANALYZE t");
@@ -342,6 +347,7 @@ fn rows_of_columns_are_shared_with_each_other_and_with_maintenance() {
 
 #[test]
 fn a_helper_that_waits_for_maintenance_still_passes_the_lock_of_a_catalog() {
+    support::share_group();
     let group = super::whole("catalog-lock-queue", 3, "", TABLE);
     let mut watcher = session(&group, 2, "SET replication_consistency = eventual");
     // The first mode queues behind REINDEX, and the second is granted beside it.

@@ -275,6 +275,7 @@ fn a_guess_works_wherever_a_statement_can_run() {
 
 #[test]
 fn a_guess_is_no_read_of_a_serializable_transaction() {
+    support::share_group();
     let group = with_home("guesses-reads", TABLE);
     let begin = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off;
         SET enable_material = off; BEGIN ISOLATION LEVEL SERIALIZABLE";
@@ -290,6 +291,7 @@ fn a_guess_is_no_read_of_a_serializable_transaction() {
 
 #[test]
 fn copy_reports_its_progress_after_a_guess_and_leaves_no_gap() {
+    support::share_group();
     let group = with_home(
         "guesses-copy",
         "CREATE TABLE e (id serial PRIMARY KEY, v int4)",
@@ -385,6 +387,7 @@ fn values_that_were_drawn_ahead_do_not_change_what_another_session_gets_or_sets(
 
 #[test]
 fn skip_locked_follows_a_row_that_has_changed() {
+    support::share_group();
     let group = with_home("guesses-follows", TABLE);
     let mut gate = session(&group, 3, "SELECT pg_advisory_lock(1)");
     // A stable function may wait, so the rows change after the statement's snapshot.
@@ -409,6 +412,7 @@ fn skip_locked_follows_a_row_that_has_changed() {
 
 #[test]
 fn do_nothing_never_passes_a_delete_that_commits_meanwhile() {
+    support::share_group();
     let group = with_home("guesses-duplicate", TABLE);
     let (mut deleter, mut inserter) = (group.client(3), group.client(AWAY));
     for round in 0..150 {
@@ -427,6 +431,7 @@ fn do_nothing_never_passes_a_delete_that_commits_meanwhile() {
 
 #[test]
 fn an_upsert_with_one_snapshot_waits_for_the_writers_of_its_duplicate_first() {
+    support::share_group();
     let group = with_home("guesses-conflict", TABLE);
     let level = "SET default_transaction_isolation = 'repeatable read'";
     let upsert = |rows: &str| {
@@ -454,6 +459,7 @@ fn an_upsert_with_one_snapshot_waits_for_the_writers_of_its_duplicate_first() {
 
 #[test]
 fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
+    support::share_group();
     let init = "CREATE TABLE k (id int4 PRIMARY KEY, name text UNIQUE);
         CREATE FUNCTION shift() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.name = upper(NEW.name); RETURN NEW; END';
         CREATE TRIGGER shift BEFORE INSERT ON k FOR EACH ROW EXECUTE FUNCTION shift();";
@@ -468,6 +474,7 @@ fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
 
 #[test]
 fn a_duplicate_before_a_busy_row_fails_without_a_wait() {
+    support::share_group();
     let init = "CREATE TABLE k (id int4 PRIMARY KEY, code int4 UNIQUE NULLS NOT DISTINCT);
         INSERT INTO k SELECT g, g FROM generate_series(1, 6) g";
     let group = with_home("early-duplicate", init);
@@ -497,6 +504,7 @@ fn a_duplicate_before_a_busy_row_fails_without_a_wait() {
 
 #[test]
 fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
+    support::share_group();
     let init = "CREATE TABLE note (id int4 PRIMARY KEY, seen int4, code int4 UNIQUE);
         CREATE FUNCTION one() RETURNS int4 LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'";
     let group = with_home("equal-statements", init);
@@ -582,6 +590,7 @@ fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
 
 #[test]
 fn the_locks_of_cascades_leave_room_for_all_rows_of_a_statement() {
+    support::share_group();
     let init = "CREATE TABLE head (id int4 PRIMARY KEY); INSERT INTO head SELECT generate_series(1, 100);
         CREATE TABLE line (id int4 PRIMARY KEY, head int4 REFERENCES head ON DELETE CASCADE);
         INSERT INTO line SELECT g, g % 100 + 1 FROM generate_series(1, 6000) g; CREATE INDEX ON line (head)";

@@ -38,6 +38,7 @@ fn ends_with_loan(borrower: Waiting) -> Client {
 
 #[test]
 fn functions_and_triggers_take_a_few_round_trips_for_many_rows() {
+    support::share_group();
     let more = "
         CREATE TABLE audit (id bigserial PRIMARY KEY, what text);
         CREATE TABLE audited (id int4 PRIMARY KEY, n int4);
@@ -123,6 +124,7 @@ fn a_batch_borrows_and_single_statements_do_not() {
 
 #[test]
 fn a_borrower_that_hangs_holds_its_rows_and_nothing_else() {
+    support::share_group();
     let group = with_home("loans-hang", TABLES);
     let (borrower, mut gate) = hanging_borrower(&group, "INSERT INTO events VALUES (DEFAULT)");
     let mut waiting = Vec::new();
@@ -234,6 +236,7 @@ fn the_others_go_on_when_a_borrower_is_lost() {
 
 #[test]
 fn a_borrower_leaves_a_short_sequence_its_small_stock() {
+    support::share_group();
     let group = with_home(
         "loans-short",
         &format!("{TABLES} CREATE SEQUENCE short MAXVALUE 999 CYCLE"),

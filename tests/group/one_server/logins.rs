@@ -94,6 +94,7 @@ fn connection_limits_count_the_sessions_of_all_members() {
 
 #[test]
 fn logins_at_the_same_moment_never_exceed_a_limit() {
+    support::share_group();
     let (group, _) = shop("login-race", "", "CREATE ROLE one LOGIN CONNECTION LIMIT 1");
     for _ in 0..30 {
         let sessions = std::thread::scope(|scope| {

@@ -42,6 +42,7 @@ fn finds(group: &TestGroup, member: usize, value: i32) -> i64 {
 
 #[test]
 fn all_members_get_new_files_unless_the_session_chooses_its_own() {
+    support::share_group();
     let group = indexed("maintenance-files");
     let statements = [
         "REINDEX TABLE t",
@@ -257,6 +258,7 @@ fn a_concurrent_build_waits_as_on_one_server() {
 
 #[test]
 fn a_rollback_to_a_savepoint_frees_the_table_on_all_members() {
+    support::share_group();
     let group = indexed("maintenance-undone");
     let locks = "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid)
         WHERE relation = 't'::regclass AND backend_type = 'replication helper'";

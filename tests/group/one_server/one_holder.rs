@@ -79,6 +79,7 @@ fn a_server_that_has_left_grants_no_locks_and_says_that_it_is_behind() {
 
 #[test]
 fn a_connection_for_logical_replication_takes_the_locks_of_the_group() {
+    support::share_group();
     let (group, [mut first, ..]) = shop("holder-walsender", "", TABLE);
     run(
         &mut first,

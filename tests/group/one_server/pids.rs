@@ -8,6 +8,7 @@ const OWN: &str = "SELECT pg_backend_pid()";
 
 #[test]
 fn all_members_know_a_session_by_the_pid_that_it_knows() {
+    support::share_group();
     let group = three("pids", TABLE);
     let lock = "BEGIN; SET application_name = 'holder'; LOCK t";
     let mut holder = session(&group, 2, lock);

@@ -71,6 +71,7 @@ fn each_of_many_locked_rows_is_waited_for_and_no_other() {
 
 #[test]
 fn writers_wait_for_one_that_has_a_single_key_for_a_table() {
+    support::share_group();
     let init = "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE other (id int4)";
     let (group, [mut first, mut second, _]) = shop("pins-table", ROOM, init);
     let mut open = connect(&group, 2, "shop");
@@ -96,6 +97,7 @@ fn writers_wait_for_one_that_has_a_single_key_for_a_table() {
 
 #[test]
 fn the_twin_of_a_row_that_it_has_changed_is_waited_for() {
+    support::share_group();
     let init = "CREATE TABLE t AS SELECT 1 AS v FROM generate_series(1, 2)";
     let (group, [mut first, mut second, _]) = shop("pins-twins", ROOM, init);
     prepare(
@@ -146,6 +148,7 @@ fn a_role_keeps_its_name_until_the_one_that_has_used_it_ends() {
 
 #[test]
 fn writers_of_an_exclusion_constraint_on_one_member_pass_whatever_commits_beside_them() {
+    support::share_group();
     let init = "CREATE TABLE booking (during int4range, EXCLUDE USING gist (during WITH &&));
         CREATE TABLE other (id int4)";
     let (group, [mut first, mut second, _]) = shop("pins-exclusion", ROOM, init);
@@ -179,6 +182,7 @@ fn writers_of_an_exclusion_constraint_on_one_member_pass_whatever_commits_beside
 
 #[test]
 fn one_that_is_checked_by_table_passes_beside_a_schema_change() {
+    support::share_group();
     let init = "CREATE TABLE t (id int4 PRIMARY KEY); INSERT INTO t VALUES (0);
         CREATE TABLE child (id int4 REFERENCES t)";
     let (group, [mut first, mut second, _]) = shop("pins-coarse", "", init);
@@ -192,6 +196,7 @@ fn one_that_is_checked_by_table_passes_beside_a_schema_change() {
 
 #[test]
 fn one_that_is_checked_by_table_passes_beside_commits_without_locks() {
+    support::share_group();
     let init = "CREATE TABLE t (id int4 PRIMARY KEY); INSERT INTO t VALUES (0);
         CREATE TABLE child (id int4 REFERENCES t)";
     let (group, [mut first, mut second, _]) = shop("pins-beside", ROOM, init);
@@ -216,6 +221,7 @@ fn one_that_is_checked_by_table_passes_beside_commits_without_locks() {
 /// No key of the large transaction names the row, so only its wait keeps the foreign key true.
 #[test]
 fn one_that_is_checked_by_table_waits_for_each_kind_of_locked_row() {
+    support::share_group();
     let tables = [
         ("keyed", "id int4 PRIMARY KEY", "int4", "0"),
         ("keyless", "id int4 UNIQUE", "int4", "0"),
@@ -250,6 +256,7 @@ fn one_that_is_checked_by_table_waits_for_each_kind_of_locked_row() {
 
 #[test]
 fn sessions_of_one_member_each_take_one_of_equal_rows_beside_prepared_ones() {
+    support::share_group();
     let init = "CREATE TABLE t AS SELECT 1 AS v FROM generate_series(1, 9); CREATE TABLE other ()";
     let (group, [mut first, mut second, _]) = shop("pins-queue", ROOM, init);
     let lock = |order| format!("SELECT ctid FROM t ORDER BY ctid {order} LIMIT 1 FOR UPDATE");
@@ -324,6 +331,7 @@ fn a_commit_leaves_the_gate_to_wait_for_one_that_was_prepared_at_the_last_moment
 
 #[test]
 fn a_commit_that_waits_for_a_prepared_one_has_not_taken_its_turns() {
+    support::share_group();
     let init = format!("CREATE TABLE t (id int4 PRIMARY KEY); {WITH_TURNS}");
     let (group, [mut first, second, _]) = shop("pins-turns", ROOM, &init);
     prepare(&mut first, "small", "INSERT INTO t VALUES (-1)");
@@ -338,6 +346,7 @@ fn a_commit_that_waits_for_a_prepared_one_has_not_taken_its_turns() {
 
 #[test]
 fn all_that_meet_the_turn_of_a_writer_take_turns_with_it() {
+    support::share_group();
     const ROUNDS: usize = 60;
     let init = "CREATE TABLE booking (during int4range, EXCLUDE USING gist (during WITH &&));
         CREATE TABLE other (id int4);
@@ -393,6 +402,7 @@ fn all_that_meet_the_turn_of_a_writer_take_turns_with_it() {
 
 #[test]
 fn a_row_lock_does_not_replace_the_check_of_a_later_write() {
+    support::share_group();
     let init = "CREATE TABLE booking (id bit(8) PRIMARY KEY, during int4range, EXCLUDE USING gist (during WITH &&));
         INSERT INTO booking VALUES (1::bit(8), '[9,9]')";
     let (group, [mut first, mut second, _]) = shop("pins-locker-writes", ROOM, init);
@@ -415,6 +425,7 @@ fn a_row_lock_does_not_replace_the_check_of_a_later_write() {
 
 #[test]
 fn a_commit_evaluates_no_index_of_a_table_that_it_has_only_locked() {
+    support::share_group();
     let init = "CREATE FUNCTION five() RETURNS int4 IMMUTABLE LANGUAGE sql AS 'SELECT 5';
         CREATE TABLE t (v int4); CREATE INDEX ON t (v) WHERE v > five(); CREATE TABLE other (id int4)";
     let (group, [_, mut second, mut third]) = shop("pins-locked-only", ROOM, init);

@@ -7,6 +7,7 @@ use support::TIMEOUT;
 
 #[test]
 fn a_statement_sees_what_was_acknowledged_on_another_member() {
+    support::share_group();
     let group = three("fresh", TABLE);
     let mut clients = [1, 2, 3].map(|n| group.client(n));
     for n in 0..300 {
@@ -61,5 +62,6 @@ fn a_member_that_stood_still_holds_up_nobody_and_shows_nothing_old() {
     server.signal_all(Signal::SIGCONT).expect("go on");
     assert_eq!(number(&mut reader, "SELECT sum(v) FROM t"), 2);
     assert_eq!(super::code(&holder.batch_execute("COMMIT")), "40001");
+    group.allow_lost_locks();
     group.assert_identical();
 }

@@ -42,6 +42,7 @@ fn objects() -> String {
 
 #[test]
 fn a_rename_waits_for_transactions_that_name_the_role() {
+    support::share_group();
     let (group, mut clients) = shop("role-rename", "", &objects());
     for (n, (sql, meant)) in USES.into_iter().enumerate() {
         run(&mut clients[1], &format!("BEGIN; {sql}"));
@@ -76,6 +77,7 @@ fn a_rename_waits_for_transactions_that_name_the_role() {
 
 #[test]
 fn certification_finds_a_rename_that_takes_no_lock() {
+    support::share_group();
     let (group, mut clients) = shop("role-net", "", &objects());
     for (n, (sql, _)) in USES.into_iter().enumerate() {
         run(&mut clients[1], &format!("BEGIN; {sql}"));
@@ -141,6 +143,7 @@ const END: &str =
 
 #[test]
 fn the_next_role_of_a_name_has_no_rights_on_a_session() {
+    support::share_group();
     let (group, [mut first, ..]) = shop("role-sessions", "", "CREATE ROLE clerk LOGIN");
     let mut old = log_in(&group, 2, "user=clerk application_name=old").expect("a role");
     run(&mut old, "SELECT 'private'");

@@ -49,6 +49,7 @@ fn a_session_waits_for_a_row_of_another_member_and_then_sees_its_new_version() {
 
 #[test]
 fn for_key_share_goes_on_to_the_new_version_of_a_row_that_was_locked_for_update() {
+    support::share_group();
     let tables = format!(
         "{TABLE} CREATE TABLE indexed (LIKE t INCLUDING ALL); CREATE INDEX ON indexed (abs(v));
          INSERT INTO indexed SELECT * FROM t"
@@ -100,6 +101,7 @@ fn for_key_share_goes_on_to_the_new_version_of_a_row_that_was_locked_for_update(
 
 #[test]
 fn a_new_key_waits_for_the_end_of_a_former_row_that_was_locked() {
+    support::share_group();
     let tables = format!("{TABLE} CREATE TABLE keyless (id int4 UNIQUE, v int4)");
     let group = three("new-keys", &tables);
     let removals = [
@@ -131,6 +133,7 @@ fn a_new_key_waits_for_the_end_of_a_former_row_that_was_locked() {
 
 #[test]
 fn a_deadlock_is_found_behind_the_queue_of_another_key_of_the_same_row() {
+    support::share_group();
     let init = "CREATE TABLE p (id int4 PRIMARY KEY, u int4 UNIQUE); INSERT INTO p VALUES (3, 3), (4, 4), (5, 5)";
     let group = three("two-queues", init);
     let begin = |member, id| {
@@ -150,6 +153,7 @@ fn a_deadlock_is_found_behind_the_queue_of_another_key_of_the_same_row() {
 
 #[test]
 fn a_deferrable_value_that_a_transaction_has_given_up_fails_nobody() {
+    support::share_group();
     let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE)";
     let group = three("deferrable-given-up", init);
     let many = "; INSERT INTO d SELECT -i, -i FROM generate_series(1, 5000) i";
@@ -170,6 +174,7 @@ fn a_deferrable_value_that_a_transaction_has_given_up_fails_nobody() {
 
 #[test]
 fn a_deferrable_value_counts_again_when_its_removal_is_rolled_back() {
+    support::share_group();
     let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
     let group = three("deferrable-savepoint", init);
     // With the further rows, the transaction has more values than it remembers.
@@ -195,6 +200,7 @@ fn a_deferrable_value_counts_again_when_its_removal_is_rolled_back() {
 /// An upsert is captured only after the indexes have checked it.
 #[test]
 fn an_upsert_does_not_pass_a_row_that_comes_after_its_check() {
+    support::share_group();
     let init = "CREATE FUNCTION pause(id int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS
             'BEGIN IF id < 0 THEN PERFORM pg_advisory_xact_lock_shared(1); END IF; RETURN id; END';
         CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE); CREATE INDEX ON d (pause(id));
@@ -242,6 +248,7 @@ fn an_upsert_does_not_pass_a_row_that_comes_after_its_check() {
 
 #[test]
 fn keys_and_foreign_keys_give_the_errors_of_one_server() {
+    support::share_group();
     let group = three("key-waits", FAMILY);
     let merge = "MERGE INTO parent USING (VALUES (4)) n(id) ON parent.id = n.id WHEN MATCHED THEN UPDATE SET v = v + 1";
     let insert = |values: &str| format!("INSERT INTO parent VALUES {values}");
@@ -377,6 +384,7 @@ fn counters_and_queues_need_no_retry() {
 
 #[test]
 fn disjoint_changes_do_not_conflict() {
+    support::share_group();
     let tables = "CREATE TABLE booking (id int4 PRIMARY KEY, during int4range, EXCLUDE USING gist (during WITH &&));
         CREATE TABLE keyless (name int4 UNIQUE NOT NULL, v int4); INSERT INTO keyless VALUES (1, 0);
         CREATE TABLE follower (name int4 REFERENCES keyless (name));";
@@ -464,6 +472,7 @@ fn an_optimistic_session_does_not_wait_and_loses_to_a_lock() {
 
 #[test]
 fn sessions_of_one_member_share_out_equal_rows_without_a_key() {
+    support::share_group();
     let init =
         "CREATE TABLE tokens (v int4); INSERT INTO tokens SELECT 1 FROM generate_series(1, 200);";
     let group = three("twins", &format!("{TABLE} {init}"));
@@ -489,6 +498,7 @@ fn sessions_of_one_member_share_out_equal_rows_without_a_key() {
 
 #[test]
 fn rows_and_tables_are_free_as_soon_as_a_large_update_is_rolled_back() {
+    support::share_group();
     let table = "CREATE TABLE t (id int4 PRIMARY KEY, v int8); INSERT INTO t SELECT generate_series(1, 20000), 0";
     let group = super::three("rows-rolled-back", table);
     let mut writer = super::session(&group, 1, "SET replication_changeset_memory = '256kB'");

@@ -40,6 +40,7 @@ fn values_rise_in_real_time_also_when_members_stop_or_crash() {
 
 #[test]
 fn setval_and_restart_hold_for_all_members_at_once() {
+    support::share_group();
     let group = three(
         "setval",
         "CREATE SEQUENCE s; CREATE SEQUENCE cached CACHE 20",

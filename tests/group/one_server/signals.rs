@@ -58,6 +58,7 @@ fn a_session_that_has_run_nothing_is_ended_by_its_pid_from_another_member() {
 
 #[test]
 fn a_cancel_request_reaches_its_query_through_any_member() {
+    support::share_group();
     let group = three("cancel", TABLE);
     let _holder = session(&group, 1, &format!("BEGIN; {UPDATE}"));
     let port = |n: usize| group.member(n).expect("member").port;

@@ -196,6 +196,7 @@ fn keepers_follow_the_database_and_a_member_without_a_majority_still_exports() {
 
 #[test]
 fn a_parallel_dump_through_a_balancer_is_consistent_under_writes() {
+    support::share_group();
     const TABLES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
     let create = TABLES.map(|table| format!("CREATE TABLE {table} (id int8);"));
     let group = three("snapshots-dump", &create.concat());

@@ -4,6 +4,7 @@ use super::{TABLE, Waiting, code, everywhere, number, run, session, three};
 
 #[test]
 fn schema_changes_wait_and_are_waited_for() {
+    support::share_group();
     let group = three("ddl-waits", &[TABLE, "CREATE INDEX by_v ON t (v)"].concat());
     let (read, write) = ("SELECT count(*) FROM t", "UPDATE t SET v = id WHERE id = 1");
     let cases = [
@@ -87,6 +88,7 @@ fn writers_do_not_fail_beside_migrations() {
 
 #[test]
 fn a_session_that_ends_in_its_transaction_leaves_no_lock_behind() {
+    support::share_group();
     let group = three("tables-gone", TABLE);
     let uses = "SET lock_timeout = '60s'; UPDATE t SET v = v + 1; SELECT pg_advisory_xact_lock(1);
         ALTER TABLE t SET (fillfactor = 90)";

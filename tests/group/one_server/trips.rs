@@ -35,7 +35,10 @@ pub const AWAY: usize = 2;
 
 /// A group whose first member keeps the lead and all locks.
 pub fn with_home(name: &str, init: &str) -> TestGroup {
-    let group = three(name, init);
+    let mut options = support::options(3);
+    // Only tests with the same configuration share a group.
+    options.configuration += "replication_enable_home_moves = off\n";
+    let group = support::group_with(name, options, init);
     group.keep_locks_on(1);
     group
 }
@@ -277,6 +280,7 @@ fn a_statement_that_waits_holds_no_row_that_it_has_not_reached() {
 
 #[test]
 fn what_a_statement_has_not_used_is_free_when_it_ends() {
+    support::share_group();
     let group = three(
         "trips-unused",
         &format!(
@@ -323,6 +327,7 @@ fn what_a_statement_has_not_used_is_free_when_it_ends() {
 
 #[test]
 fn a_claim_passes_over_many_taken_jobs_at_once() {
+    support::share_group();
     let group = three("trips-queue", SHOP);
     let member = away(&group, "jobs");
     let busy = "BEGIN; SELECT FROM jobs WHERE id <= 300 AND id <> 7 FOR UPDATE";

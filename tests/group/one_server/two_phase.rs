@@ -283,6 +283,7 @@ fn every_member_shows_it_as_the_blocker_of_sessions_and_of_their_work_elsewhere(
 
 #[test]
 fn it_takes_no_advisory_lock_that_only_its_session_has() {
+    support::share_group();
     let group = whole("2pc-advisory", 3, ROOM, INIT);
     let mut other = session(&group, 3, "SELECT pg_advisory_lock(1)");
     let mut client = session(&group, 2, "BEGIN; SELECT pg_try_advisory_xact_lock(1)");

@@ -28,6 +28,7 @@ fn away(name: &str) -> (TestGroup, usize) {
 
 #[test]
 fn a_function_waits_for_the_holder_of_a_row_and_has_each_effect_once() {
+    support::share_group();
     let (group, member) = away("alone-once");
     let cases = [
         ("1", "1"),
@@ -128,6 +129,7 @@ fn rows_and_errors_reach_the_client_only_under_their_locks() {
 
 #[test]
 fn a_seed_gives_the_same_values_when_a_statement_meets_a_lock() {
+    support::share_group();
     let (group, member) = away("alone-seed");
     let seeded = || session(&group, member, "SELECT setseed(0.5)");
     let wanted = number(&mut seeded(), "SELECT random(1, 1000000)");
@@ -141,6 +143,7 @@ fn a_seed_gives_the_same_values_when_a_statement_meets_a_lock() {
 
 #[test]
 fn a_function_waits_for_a_row_that_another_session_has_only_locked() {
+    support::share_group();
     let (group, member) = away("alone-mutex");
     let book = "CREATE FUNCTION book() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
         PERFORM FROM t WHERE id = 1 FOR UPDATE;

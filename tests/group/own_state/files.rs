@@ -8,6 +8,7 @@ const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY
 
 #[test]
 fn any_change_may_follow_truncate_in_its_transaction() {
+    support::share_group();
     let group = group("truncate", 2, "");
     for change in [
         "DROP INDEX t_v",

@@ -23,6 +23,7 @@ fn cancel_reindex(group: &TestGroup, member: usize) {
 
 #[test]
 fn leftovers_stop_no_schema_change() {
+    support::share_group();
     let group = group("leftovers", 2, "");
     let cases: [&[&str]; 9] = [
         &["ALTER TABLE t ALTER v TYPE int4 USING v::int4"],
@@ -133,6 +134,7 @@ fn another_member_names_and_drops_a_leftover() {
 
 #[test]
 fn an_index_that_is_invalid_on_all_members_becomes_valid_on_all() {
+    support::share_group();
     let group = group("invalid", 2, "");
     let valid = "SELECT bool_and(indisvalid) FROM pg_index WHERE indrelid = 't'::regclass";
     for cancelled in [

@@ -4,6 +4,7 @@ use super::{assert_refused, assert_sound, group};
 
 #[test]
 fn what_start_refuses_is_refused_afterwards() {
+    support::share_group();
     let group = group("obstacles", 2, "
         CREATE TABLE p (id int4 PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1);
         CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE refers (id int4 REFERENCES t);

@@ -4,6 +4,7 @@ use super::{assert_sound, group, values};
 
 #[test]
 fn statistics_go_with_their_column_although_the_origin_has_none() {
+    support::share_group();
     let group = group("statistics", 2, "");
     let kept = "SELECT (SELECT count(*) FROM pg_statistic WHERE starelid >= 16384) || '+' || count(*) FROM pg_statistic_ext_data";
     for (change, left) in [
@@ -26,6 +27,7 @@ fn statistics_go_with_their_column_although_the_origin_has_none() {
 
 #[test]
 fn each_member_refreshes_the_version_of_a_collation_after_its_own_reindex() {
+    support::share_group();
     let group = group("collation", 2, "");
     group.execute(
         1,

@@ -13,6 +13,7 @@ const VIEW: &str = "CREATE TEMP VIEW w AS SELECT v FROM t";
 
 #[test]
 fn a_session_ends_only_if_its_temporary_objects_are_in_the_way() {
+    support::share_group();
     let group = group("temporary", 2, "");
     let retype = "ALTER TYPE pair ALTER ATTRIBUTE b TYPE text";
     let statistics =

@@ -53,6 +53,7 @@ fn rows_survive_set_unlogged_and_set_logged_on_any_members() {
 
 #[test]
 fn rows_of_another_member_neither_vanish_nor_escape_a_constraint() {
+    support::share_group();
     let group = group(
         "unlogged",
         2,
@@ -96,6 +97,7 @@ fn rows_of_another_member_neither_vanish_nor_escape_a_constraint() {
 
 #[test]
 fn writers_wait_for_a_change_or_pass_it_as_on_one_server() {
+    support::share_group();
     let group = group("unlogged-writers", 2, "CREATE UNLOGGED TABLE t (k int4);");
     group.execute(1, "ALTER TABLE t ADD CONSTRAINT c CHECK (k > 0) NOT VALID");
     let mut client = group.client(1);
