@@ -71,12 +71,15 @@ impl Interpreter {
                 let relations: Vec<u32> = relations.iter().map(|r| self.relation(r)).collect();
                 let position = named(position, "position")?;
                 self.certifier
+                    .reservations
                     .reserve(member_id(member)?, &relations, position);
                 Ok(self.reserved())
             }
             ("release", [member, position]) => {
                 let position = named(position, "position")?;
-                self.certifier.release(member_id(member)?, position);
+                self.certifier
+                    .reservations
+                    .release(member_id(member)?, position);
                 Ok(self.reserved())
             }
             ("restart", []) => self.restart(),
@@ -98,7 +101,7 @@ impl Interpreter {
                 }
                 let verdict = self.certifier.certify(origin, snapshot, keys.into_iter());
                 if !used.is_empty() {
-                    self.certifier.reservation_used(origin);
+                    self.certifier.reservations.end(origin);
                 }
                 Ok(self.show(verdict))
             }
@@ -219,7 +222,7 @@ impl Interpreter {
     }
 
     fn reserved(&self) -> String {
-        let held = self.certifier.reservations();
+        let held = self.certifier.reservations.held();
         let held: Vec<String> = held.map(|(m, at)| format!("m{m} at {at}")).collect();
         if held.is_empty() {
             "reserved: none\n".into()

@@ -86,7 +86,7 @@ impl Server {
         self.tell_coordinator(ctx, slot, Event::ReadBarrier { worker, ticket });
     }
 
-    /// Wishes for relations that only this member writes until the transaction is over. It doesn't
+    /// Asks for relations that only this member writes until the transaction is over. It doesn't
     /// wait for them: what it gains is not what is tested, but that all members agree.
     fn reserve(&mut self, ctx: &mut Context, slot: u32) {
         let Some(running) = &mut self.running else {

@@ -15,6 +15,7 @@ mod reservation;
 mod tests;
 
 pub use checkpoint::DecodeError;
+pub use reservation::Reservations;
 
 use crate::changeset::Key;
 use crate::ids::{Gid, MemberId};
@@ -24,7 +25,6 @@ use crate::writeset::key::{
 };
 use history::History;
 use index::{GID_MAX, Index, Slot};
-use reservation::Reservations;
 use std::collections::BTreeMap;
 
 /// Parameters on which all members of a group must agree.
@@ -81,7 +81,8 @@ pub struct Certifier {
     digest: u64,
     history: History,
     index: Index,
-    reservations: Reservations,
+    /// Only messages of the total order may change them.
+    pub reservations: Reservations,
     /// Entries of the changeset that is being certified; empty between calls.
     pending: Vec<(u64, Slot)>,
 }
@@ -118,7 +119,7 @@ impl Certifier {
 
     /// Certifies the next changeset of the order. `snapshot` is the last committed GID of its
     /// origin at the time of the multicast; `keys` is its writeset. If the member made a
-    /// reservation for this transaction, [`Certifier::reservation_used`] must follow.
+    /// reservation for this transaction, [`Reservations::end`] must follow.
     pub fn certify(
         &mut self,
         origin: MemberId,
@@ -162,40 +163,6 @@ impl Certifier {
         self.horizons.remove(&member);
         self.reservations.forget(member);
         self.raise_floor();
-    }
-
-    /// Reserves relations, so that no other member can write them for a while. `position` is the
-    /// position of the request in the order. `reservation.rs` has the conditions.
-    pub fn reserve(&mut self, member: MemberId, relations: &[u32], position: u64) {
-        self.reservations.reserve(member, relations, position);
-    }
-
-    /// Ends the reservation that the member made at this position.
-    pub fn release(&mut self, member: MemberId, position: u64) {
-        self.reservations.release(member, position);
-    }
-
-    /// Ends the member's reservation, because the transaction that it was made for has its verdict.
-    pub fn reservation_used(&mut self, member: MemberId) {
-        self.reservations.end(member);
-    }
-
-    /// Members that have a reservation, with its position in the order.
-    pub fn reservations(&self) -> impl Iterator<Item = (MemberId, u64)> {
-        self.reservations.held()
-    }
-
-    /// Changesets of others that must be certified before the member may reserve anything again.
-    #[must_use]
-    pub fn rest(&self, member: MemberId) -> u32 {
-        self.reservations.rest(member)
-    }
-
-    /// Whether another member has reserved the relation. Changesets of `member` that write it would
-    /// fail.
-    #[must_use]
-    pub fn is_kept_out(&self, member: MemberId, relation: u32) -> bool {
-        self.reservations.keeps_out(member, relation).is_some()
     }
 
     /// The last GID that was assigned.

@@ -335,20 +335,20 @@ proptest! {
                         .map(|bit| 100 + bit)
                         .collect();
                     reference.reserve(member, &relations, position);
-                    restarted.reserve(MemberId(member), &relations, position);
-                    steady.reserve(MemberId(member), &relations, position);
+                    restarted.reservations.reserve(MemberId(member), &relations, position);
+                    steady.reservations.reserve(MemberId(member), &relations, position);
                 }
                 Step::Release(member, old) => {
                     let held = reference.held(member).map(|at| reference.grants[at].position);
                     let position = held.filter(|_| !old).unwrap_or(position + 1);
                     reference.release(member, Some(position));
-                    restarted.release(MemberId(member), position);
-                    steady.release(MemberId(member), position);
+                    restarted.reservations.release(MemberId(member), position);
+                    steady.reservations.release(MemberId(member), position);
                 }
                 Step::Used(member) => {
                     reference.release(member, None);
-                    restarted.reservation_used(MemberId(member));
-                    steady.reservation_used(MemberId(member));
+                    restarted.reservations.end(MemberId(member));
+                    steady.reservations.end(MemberId(member));
                 }
                 Step::Restart => {
                     let bytes = encoded(&restarted);
@@ -363,7 +363,7 @@ proptest! {
                 prop_assert_eq!(certifier.retained(), reference.weight());
                 for member in 1..5 {
                     let held = reference.held(member).map(|at| reference.grants[at].position);
-                    let mine = certifier.reservations().find(|(m, _)| m.0 == member);
+                    let mine = certifier.reservations.held().find(|(m, _)| m.0 == member);
                     prop_assert_eq!(mine.map(|(_, at)| at), held);
                 }
             }

@@ -38,14 +38,15 @@ pub(super) enum ReservationState {
     },
 }
 
-/// The turns of all members.
+/// The reservations of all members. Certification asks whether one `refuses` a key, and reports
+/// each changeset as `judged`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Reservations {
+pub struct Reservations {
     turns: BTreeMap<MemberId, ReservationState>,
 }
 
 impl Reservations {
-    /// Grants all relations, or none.
+    /// Grants all relations, or none. `position` is that of the request in the order.
     pub fn reserve(&mut self, member: MemberId, relations: &[u32], position: u64) {
         let mut wanted = relations.to_vec();
         wanted.sort_unstable();
@@ -78,7 +79,7 @@ impl Reservations {
     }
 
     /// Removes a member that has left the group.
-    pub fn forget(&mut self, member: MemberId) {
+    pub(super) fn forget(&mut self, member: MemberId) {
         self.turns.remove(&member);
     }
 
@@ -105,7 +106,7 @@ impl Reservations {
     }
 
     /// The other member whose reservation forbids `origin` to use this key, if any.
-    pub fn refuses(&self, origin: MemberId, key: &Key) -> Option<MemberId> {
+    pub(super) fn refuses(&self, origin: MemberId, key: &Key) -> Option<MemberId> {
         // Reads of a relation don't hinder the member that reserved it.
         if self.turns.is_empty() || key.flags & (KEY_RELATION | KEY_READ) != KEY_RELATION {
             return None;
@@ -119,7 +120,7 @@ impl Reservations {
     }
 
     /// Counts a certified changeset of `origin`.
-    pub fn judged(&mut self, origin: MemberId) {
+    pub(super) fn judged(&mut self, origin: MemberId) {
         if self.turns.is_empty() {
             return;
         }
@@ -146,12 +147,12 @@ impl Reservations {
     }
 
     /// The turns by member.
-    pub fn turns(&self) -> &BTreeMap<MemberId, ReservationState> {
+    pub(super) fn turns(&self) -> &BTreeMap<MemberId, ReservationState> {
         &self.turns
     }
 
     /// Restores the turns of a checkpoint. Returns `None` if they break a rule.
-    pub fn from_turns(turns: Vec<(MemberId, ReservationState)>) -> Option<Reservations> {
+    pub(super) fn from_turns(turns: Vec<(MemberId, ReservationState)>) -> Option<Reservations> {
         let mut all = Reservations::default();
         for (member, turn) in turns {
             let last = all.turns.last_key_value();

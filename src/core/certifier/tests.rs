@@ -452,15 +452,15 @@ fn a_different_verdict_goes_unnoticed() {
 /// A state with members, GIDs of several origins and entries of several kinds.
 fn example() -> Certifier {
     let mut c = group();
-    c.reserve(MemberId(2), &[102, 101], 7);
-    c.reserve(MemberId(3), &[103], 8);
+    c.reservations.reserve(MemberId(2), &[102, 101], 7);
+    c.reservations.reserve(MemberId(3), &[103], 8);
     let keys = [key(1, Update, 0, 0), key(1, Share, KEY_LOCK_ONLY, 0)];
     passes(certify(&mut c, 1, 0, &keys), 1, 0);
     passes(certify(&mut c, 2, 1, &[key(2, NoKeyUpdate, 0, 1)]), 2, 0);
     passes(certify(&mut c, 3, 2, &[]), 3, 0);
     passes(certify(&mut c, 3, 3, &[key(3, Update, 0, 3)]), 4, 0);
     c.report_horizon(MemberId(1), Gid(1));
-    c.release(MemberId(3), 8);
+    c.reservations.release(MemberId(3), 8);
     c
 }
 
@@ -582,7 +582,7 @@ fn reserved(relation: u32, member: u16) -> Verdict {
 #[test]
 fn a_long_writer_is_overtaken_though_it_has_a_reservation() {
     let mut c = group();
-    c.reserve(MemberId(1), &[105, 106], 1);
+    c.reservations.reserve(MemberId(1), &[105, 106], 1);
     assert_eq!(certify(&mut c, 2, 0, &[intent(5, 0)]), reserved(105, 1));
     assert_eq!(certify(&mut c, 3, 0, &[intent(6, 0)]), reserved(106, 1));
     let locker = key(5, KeyShare, KEY_RELATION | KEY_LOCK_ONLY, 0);
@@ -598,45 +598,45 @@ fn a_long_writer_is_overtaken_though_it_has_a_reservation() {
     assert_eq!(certify(&mut c, 2, 3, &[intent(5, 3)]), reserved(105, 1));
     // The transaction has its verdict, and the other members continue.
     passes(certify(&mut c, 1, 0, &[intent(5, 0), intent(6, 0)]), 4, 0);
-    c.reservation_used(MemberId(1));
+    c.reservations.end(MemberId(1));
     passes(certify(&mut c, 2, 4, &[intent(5, 4)]), 5, 0);
 }
 
 #[test]
 fn a_member_has_its_reservations_one_after_the_other() {
     let mut c = group();
-    let positions = |c: &Certifier| c.reservations().collect::<Vec<_>>();
-    c.reserve(MemberId(1), &[105], 1);
-    c.reserve(MemberId(1), &[106], 2);
+    let positions = |c: &Certifier| c.reservations.held().collect::<Vec<_>>();
+    c.reservations.reserve(MemberId(1), &[105], 1);
+    c.reservations.reserve(MemberId(1), &[106], 2);
     assert_eq!(positions(&c), [(MemberId(1), 1)]);
     for _ in 0..3 {
         assert_eq!(certify(&mut c, 2, 0, &[intent(5, 0)]), reserved(105, 1));
     }
-    c.release(MemberId(1), 2);
+    c.reservations.release(MemberId(1), 2);
     assert_eq!(positions(&c), [(MemberId(1), 1)], "another one");
-    c.release(MemberId(1), 1);
+    c.reservations.release(MemberId(1), 1);
     // Only changesets of other members count towards the rest.
     for gid in 1..=3 {
-        c.reserve(MemberId(1), &[106], 3);
+        c.reservations.reserve(MemberId(1), &[106], 3);
         assert!(positions(&c).is_empty());
         passes(certify(&mut c, 1, 0, &[]), 2 * gid - 1, 0);
         passes(certify(&mut c, 3, 0, &[intent(5, 0)]), 2 * gid, 0);
     }
-    c.reserve(MemberId(1), &[106], 4);
+    c.reservations.reserve(MemberId(1), &[106], 4);
     assert_eq!(positions(&c), [(MemberId(1), 4)]);
     // Without changesets of other members there is no rest.
-    c.release(MemberId(1), 4);
-    c.reserve(MemberId(1), &[106], 5);
+    c.reservations.release(MemberId(1), 4);
+    c.reservations.reserve(MemberId(1), &[106], 5);
     assert_eq!(positions(&c), [(MemberId(1), 5)]);
 }
 
 #[test]
 fn two_members_reserve_what_both_want_and_neither_goes_on() {
     let mut c = group();
-    c.reserve(MemberId(1), &[105], 1);
-    c.reserve(MemberId(2), &[106, 105], 2);
+    c.reservations.reserve(MemberId(1), &[105], 1);
+    c.reservations.reserve(MemberId(2), &[106, 105], 2);
     passes(certify(&mut c, 3, 0, &[intent(6, 0)]), 1, 0);
-    c.reserve(MemberId(3), &[106], 3);
+    c.reservations.reserve(MemberId(3), &[106], 3);
     assert_eq!(certify(&mut c, 2, 1, &[intent(6, 1)]), reserved(106, 3));
     // A reservation ends when its member leaves.
     c.member_removed(MemberId(3));
@@ -646,7 +646,7 @@ fn two_members_reserve_what_both_want_and_neither_goes_on() {
 #[test]
 fn a_reservation_lasts_for_ever() {
     let mut c = group();
-    c.reserve(MemberId(1), &[105], 1);
+    c.reservations.reserve(MemberId(1), &[105], 1);
     let entries = u64::from(RESERVATION_ENTRIES);
     for last in 0..entries - 1 {
         let verdict = certify(&mut c, 2, last, &[]);
@@ -656,5 +656,5 @@ fn a_reservation_lasts_for_ever() {
     let last = c.last_gid().0;
     let verdict = certify(&mut c, 3, last, &[intent(5, last)]);
     assert!(matches!(verdict, Verdict::Pass { .. }));
-    assert_eq!(c.reservations().count(), 0);
+    assert_eq!(c.reservations.held().count(), 0);
 }

@@ -125,8 +125,7 @@ impl Coordinator {
                 self.replicated.report(id.member, report);
                 self.replicated.reserve(id.member, relations);
                 if own.is_some() {
-                    self.reserving.delivered();
-                    self.release_own();
+                    self.reserving.delivered(self.replicated.reservations());
                 }
             }
             Ok(Message::Fragment(report, head, bytes)) => {
@@ -186,7 +185,7 @@ impl Coordinator {
             }
             Ok(Message::Release(report, member, position)) => {
                 self.replicated.report(id.member, report);
-                self.replicated.release(member, position);
+                self.replicated.reservations_mut().release(member, position);
             }
             Ok(Message::Unpin(report, gid)) => {
                 self.replicated.report(id.member, report);
@@ -270,7 +269,7 @@ impl Coordinator {
         let is_contended = verdict.map_or(true, |verdict| is_contended(&changeset, verdict));
         self.counts.contention.contended += u64::from(is_contended);
         if header.flags & FLAG_RESERVED != 0 {
-            self.replicated.reservation_used(origin);
+            self.replicated.reservations_mut().end(origin);
             self.reserving.used(ticket);
         }
         let (gid, depends_on) = match verdict {
@@ -452,7 +451,7 @@ impl Coordinator {
         self.show_directory(0, out);
         self.in_flight.restored();
         self.waiting.restored(self.in_flight.last_sent());
-        self.reserving.delivered();
+        self.reserving.restored();
         self.last_index = 0;
     }
 

@@ -382,6 +382,17 @@ pub enum Effect {
     Fail(String, RecoveryAction),
 }
 
+impl Effect {
+    /// The answer to a worker's request.
+    pub(super) fn verdict((worker, ticket): (u32, u64), outcome: Outcome) -> Effect {
+        Effect::Verdict {
+            worker,
+            ticket,
+            outcome,
+        }
+    }
+}
+
 /// A command for the engine.
 #[derive(Clone, Debug)]
 pub enum GcsCommand {

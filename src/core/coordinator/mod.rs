@@ -17,6 +17,7 @@ mod in_flight;
 pub mod message;
 mod multicast;
 mod open_transactions;
+mod pin_expiry;
 mod pool;
 mod replicated;
 mod reserving;

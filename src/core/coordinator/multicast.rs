@@ -14,6 +14,7 @@ use crate::group_state::GroupState;
 use crate::ids::MessageId;
 use crate::limits::IN_FLIGHT_MAX;
 use crate::locks::directory::{Claim, Order};
+use bytes::Bytes;
 
 impl Coordinator {
     /// Accepts a changeset from a worker.
@@ -106,6 +107,32 @@ impl Coordinator {
         }
     }
 
+    /// Offers the next message about old pins or reservations, in place of a status message.
+    pub(super) fn offer_due(&mut self, out: &mut Vec<Effect>) {
+        if !self.may_send_status() {
+            return;
+        }
+        if let Some(gid) = self.pin_expiry.due()
+            && self.state == GroupState::Online
+        {
+            let token = self.offer_status(message::unpin(self.sender(), gid), out);
+            self.pin_expiry.offered(token, gid);
+        } else if let Some(due) = self.reserving.due() {
+            let token = self.offer_status(due.encode(self.sender()), out);
+            self.reserving.offered(token);
+        }
+    }
+
+    /// Offers a message that reports this member's positions, ahead of the held ones. Returns the
+    /// token of the offer.
+    pub(super) fn offer_status(&mut self, payload: Bytes, out: &mut Vec<Effect>) -> u64 {
+        self.reported.0 = self.progress;
+        self.quiet_ticks = 0;
+        let (token, payload) = self.in_flight.offer_status(payload);
+        out.push(Effect::Gcs(GcsCommand::Multicast { token, payload }));
+        token
+    }
+
     /// Handles the engine's answer to an offer.
     pub(super) fn sent(
         &mut self,
@@ -120,6 +147,7 @@ impl Coordinator {
                     (self.config.me, self.config.incarnation)
                 );
                 self.in_flight.sent(token, id.number);
+                self.pin_expiry.sent(token);
                 if let Some(who) = self.reserving.sent(token) {
                     self.waiting.sent_for(id.number, who);
                 }

@@ -6,7 +6,7 @@ use super::event::GroupParameters;
 use super::message::{DigestPoint, Relations, Report, Role};
 use super::open_transactions::{Bounds, Fragments, Open, OpenStats, Place};
 use crate::certifier::pins::{Pins, Refusal, Step};
-use crate::certifier::{self, Certifier, Verdict};
+use crate::certifier::{self, Certifier, Reservations, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
 use crate::changeset::header::{FLAG_RISING_TIME, Header};
@@ -285,36 +285,20 @@ impl Replicated {
         self.last_time
     }
 
-    /// Records that the member's reservation has served its purpose, because a changeset that used
-    /// it has its verdict.
-    pub fn reservation_used(&mut self, member: MemberId) {
-        self.certifier.reservation_used(member);
-    }
-
     /// Handles a delivered reservation.
     pub fn reserve(&mut self, member: MemberId, relations: Relations) {
         let relations: Vec<u32> = relations.into_iter().filter(|r| *r != 0).collect();
-        self.certifier.reserve(member, &relations, self.seq);
+        (self.certifier.reservations).reserve(member, &relations, self.seq);
     }
 
-    /// Handles a delivered end of a reservation.
-    pub fn release(&mut self, member: MemberId, position: u64) {
-        self.certifier.release(member, position);
+    /// The reservations of all members.
+    pub fn reservations(&self) -> &Reservations {
+        &self.certifier.reservations
     }
 
-    /// Members with a reservation, and the positions of these reservations.
-    pub fn reservations(&self) -> impl Iterator<Item = (MemberId, u64)> {
-        self.certifier.reservations()
-    }
-
-    /// Changesets of others that must be certified before the member may reserve anything again.
-    pub fn rest(&self, member: MemberId) -> u32 {
-        self.certifier.rest(member)
-    }
-
-    /// Whether another member's reservation keeps this member from changing the relation.
-    pub fn is_kept_out(&self, member: MemberId, relation: u32) -> bool {
-        self.certifier.is_kept_out(member, relation)
+    /// The reservations, for a delivery that ends one.
+    pub fn reservations_mut(&mut self) -> &mut Reservations {
+        &mut self.certifier.reservations
     }
 
     /// Handles a delivered report of positions.

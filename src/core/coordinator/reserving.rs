@@ -1,28 +1,46 @@
-//! Reservations of relations, which give fairness to sessions that have lost too often.
+//! Reservations of relations, which give fairness to sessions that have lost too often. Only
+//! groups with local locks use them.
 //!
 //! The effect of a reservation depends on the total order alone (`certifier/reservation.rs`). This
 //! module sends the messages that begin and end reservations. A session requests a reservation. It
 //! ends with the session's changeset, or by a message if there is none. A reservation that lasts
-//! too long is ended too, because its member may be gone. So are the pins of a foreign commit.
+//! too long is ended too, because its member may be gone.
 //!
 //! After a reservation, a member must leave the others as many transactions as they could not make.
 //! A session that asks meanwhile, and holds nothing yet, waits for that.
 
-use super::event::{Effect, GcsCommand, Outcome};
+use super::event::{Effect, Outcome};
 use super::in_flight::WorkerTicket;
-use super::message::{self, Relations};
-use super::step::Coordinator;
-use crate::group_state::GroupState;
+use super::message::{self, Relations, Sender};
+use crate::certifier::Reservations;
 use crate::ids::{Gid, MemberId};
-use crate::limits::{FOREIGN_COMMIT_TICKS, RESERVATION_TICKS, REST_IDLE_TICKS, REST_TICKS_MAX};
+use crate::limits::{RESERVATION_TICKS, REST_IDLE_TICKS, REST_TICKS_MAX};
+use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A message that must be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum ReservationMessage {
+pub enum ReservationMessage {
     Reserve(WorkerTicket, Relations),
     Release(MemberId, u64),
-    Unpin(Gid),
+}
+
+impl ReservationMessage {
+    /// The bytes for the total order.
+    pub fn encode(self, sender: Sender) -> Bytes {
+        match self {
+            Self::Reserve(_, relations) => message::reserve(sender, relations),
+            Self::Release(member, position) => message::release(sender, member, position),
+        }
+    }
+
+    /// The session that waits for its delivery.
+    fn session(self) -> Option<WorkerTicket> {
+        match self {
+            Self::Reserve(who, _) => Some(who),
+            Self::Release(..) => None,
+        }
+    }
 }
 
 /// A request that waits until this member may reserve relations again.
@@ -33,15 +51,18 @@ struct DeferredReservation {
     /// Ticks since the request, and since the others have written something.
     age: u32,
     idle: u32,
-    /// [`Replicated::rest`](super::replicated::Replicated::rest) at the last tick.
+    /// [`Reservations::rest`] at the last tick.
     left: u32,
 }
 
-/// This member's requests about reservations.
-#[derive(Debug, Default)]
+/// This member's requests about reservations. The coordinator passes events in, and sends the
+/// message that is [`due`](Self::due). An argument `all` has the reservations of all members, as of
+/// the last delivery.
+#[derive(Debug)]
 pub struct Reserving {
+    me: MemberId,
     /// Messages in the order in which they are sent. Only the first one may be on offer.
-    wishes: VecDeque<ReservationMessage>,
+    unsent: VecDeque<ReservationMessage>,
     /// Token of the offer of the first message.
     offered: Option<u64>,
     /// Process slot of the session that has this member's reservation.
@@ -54,11 +75,77 @@ pub struct Reserving {
     kept_out: BTreeMap<u32, Vec<WorkerTicket>>,
     /// Age of each reservation in ticks, since this member first saw it.
     ages: BTreeMap<(MemberId, u64), u32>,
-    /// Age of the pins of each foreign commit in ticks, since this member first saw them.
-    pin_ages: BTreeMap<Gid, u32>,
 }
 
 impl Reserving {
+    pub fn new(me: MemberId) -> Reserving {
+        Reserving {
+            me,
+            unsent: VecDeque::new(),
+            offered: None,
+            session: None,
+            resting: None,
+            undelivered: false,
+            kept_out: BTreeMap::new(),
+            ages: BTreeMap::new(),
+        }
+    }
+
+    /// Requests a reservation of relations for this member, on behalf of a session.
+    pub fn reserve(
+        &mut self,
+        who: WorkerTicket,
+        relations: Relations,
+        waits: bool,
+        all: &Reservations,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.undelivered || all.position(self.me).is_some() {
+            return out.push(Effect::verdict(who, Outcome::NotPrimary));
+        }
+        self.session = Some(who.0);
+        self.undelivered = true;
+        match all.rest(self.me) {
+            left @ 1.. if waits => {
+                self.resting = Some(DeferredReservation {
+                    who,
+                    relations,
+                    age: 0,
+                    idle: 0,
+                    left,
+                });
+            }
+            _ => self.enqueue(ReservationMessage::Reserve(who, relations)),
+        }
+    }
+
+    /// Handles the end of a session's transaction without a changeset, which would have ended the
+    /// reservation.
+    pub fn release(&mut self, worker: u32, all: &Reservations, out: &mut Vec<Effect>) {
+        if self.session != Some(worker) {
+            return;
+        }
+        self.session = None;
+        if let Some(DeferredReservation { who, .. }) = self.resting.take() {
+            self.undelivered = false;
+            return out.push(Effect::verdict(who, Outcome::NotPrimary));
+        }
+        // The engine answers an offer before any other event, so a request that is still here was
+        // not sent.
+        if let Some(at) = self.unsent.iter().position(|m| m.session().is_some())
+            && let Some(ReservationMessage::Reserve(who, _)) = self.unsent.remove(at)
+        {
+            self.undelivered = false;
+            out.push(Effect::verdict(who, Outcome::NotPrimary));
+        }
+        self.release_unused(all);
+    }
+
+    /// Adds a session that waits to change a relation, which another member has reserved.
+    pub fn await_free(&mut self, who: WorkerTicket, relation: u32) {
+        self.kept_out.entry(relation).or_default().push(who);
+    }
+
     /// Records the verdict on a changeset that used this member's reservation. `who` is its worker,
     /// if the changeset is our own.
     pub fn used(&mut self, who: Option<WorkerTicket>) {
@@ -67,156 +154,22 @@ impl Reserving {
         }
     }
 
-    /// Records that an own reservation has been ordered, or never will be.
-    pub fn delivered(&mut self) {
+    /// Records that this member's request has been ordered.
+    pub fn delivered(&mut self, all: &Reservations) {
         self.undelivered = false;
+        self.release_unused(all);
     }
 
-    /// Records that the engine has accepted the message. Returns the session that waits for its
-    /// delivery.
-    pub fn sent(&mut self, token: u64) -> Option<WorkerTicket> {
-        match self.take(token)? {
-            ReservationMessage::Reserve(who, _) => Some(who),
-            ReservationMessage::Release(..) | ReservationMessage::Unpin(_) => None,
-        }
-    }
-
-    /// Records that the engine has refused the message, so it will be offered again.
-    pub fn not_sent(&mut self, token: u64) {
-        if self.offered == Some(token) {
-            self.offered = None;
-        }
-    }
-
-    fn take(&mut self, token: u64) -> Option<ReservationMessage> {
-        self.offered.take_if(|offered| *offered == token)?;
-        self.wishes.pop_front()
-    }
-
-    fn wish(&mut self, wish: ReservationMessage) {
-        if !self.wishes.contains(&wish) {
-            self.wishes.push_back(wish);
-        }
-    }
-}
-
-impl Coordinator {
-    /// Requests a reservation of relations for this member, on behalf of a session.
-    pub(super) fn reserve(
-        &mut self,
-        who: WorkerTicket,
-        relations: Relations,
-        waits: bool,
-        out: &mut Vec<Effect>,
-    ) {
-        let busy = self.reserving.undelivered || self.own_reservation().is_some();
-        if self.state != GroupState::Online || self.stopping || busy {
-            return self.verdict(Some(who), Outcome::NotPrimary, out);
-        }
-        self.reserving.session = Some(who.0);
-        self.reserving.undelivered = true;
-        match self.replicated.rest(self.config.me) {
-            left @ 1.. if waits => {
-                self.reserving.resting = Some(DeferredReservation {
-                    who,
-                    relations,
-                    age: 0,
-                    idle: 0,
-                    left,
-                });
-            }
-            _ => self
-                .reserving
-                .wish(ReservationMessage::Reserve(who, relations)),
-        }
-    }
-
-    /// Sends the request that waits, if it has waited for long enough. If this member still may not
-    /// reserve anything, the reservation is not granted.
-    fn begin_after_rest(&mut self) {
-        let rests = self.replicated.rest(self.config.me) > 0;
-        let is_due = |r: &mut DeferredReservation| {
-            !rests || r.age >= REST_TICKS_MAX || r.idle >= REST_IDLE_TICKS
-        };
-        if let Some(DeferredReservation { who, relations, .. }) =
-            self.reserving.resting.take_if(is_due)
-        {
-            self.reserving
-                .wish(ReservationMessage::Reserve(who, relations));
-        }
-    }
-
-    /// Handles the end of a session's transaction without a changeset, which would have ended the
-    /// reservation.
-    pub(super) fn release(&mut self, worker: u32, out: &mut Vec<Effect>) {
-        let reserving = &mut self.reserving;
-        if reserving.session != Some(worker) {
-            return;
-        }
-        reserving.session = None;
-        if let Some(DeferredReservation { who, .. }) = reserving.resting.take() {
-            reserving.undelivered = false;
-            return self.verdict(Some(who), Outcome::NotPrimary, out);
-        }
-        // The engine answers an offer before any other event, so a request that is still here was
-        // not sent.
-        let unsent = |wish: &ReservationMessage| matches!(wish, ReservationMessage::Reserve(..));
-        if let Some(at) = reserving.wishes.iter().position(unsent)
-            && let Some(ReservationMessage::Reserve(who, _)) = reserving.wishes.remove(at)
-        {
-            reserving.undelivered = false;
-            self.verdict(Some(who), Outcome::NotPrimary, out);
-        }
-        self.release_own();
-    }
-
-    /// Adds a session that waits to change a relation, which another member has reserved.
-    pub(super) fn await_free(&mut self, who: WorkerTicket, relation: u32, out: &mut Vec<Effect>) {
-        if self.state != GroupState::Online || self.stopping {
-            return self.verdict(Some(who), Outcome::NotPrimary, out);
-        }
-        self.reserving
-            .kept_out
-            .entry(relation)
-            .or_default()
-            .push(who);
-    }
-
-    /// Answers the sessions whose relation is no longer reserved by another member.
-    pub(super) fn serve_kept_out(&mut self, out: &mut Vec<Effect>) {
-        if self.reserving.kept_out.is_empty() {
-            return;
-        }
-        let (me, gid) = (self.config.me, self.replicated.last_gid());
-        let is_free = |relation: &u32, _: &mut _| !self.replicated.is_kept_out(me, *relation);
-        let freed = self.reserving.kept_out.extract_if(.., is_free);
-        for who in Vec::from_iter(freed.flat_map(|(_, waiting)| waiting)) {
-            self.verdict(Some(who), Outcome::BarrierReached { gid }, out);
-        }
-    }
-
-    /// Ends this member's reservation if no session here has it.
-    pub(super) fn release_own(&mut self) {
-        if self.reserving.session.is_none()
-            && !self.reserving.undelivered
-            && let Some(position) = self.own_reservation()
-        {
-            self.reserving
-                .wish(ReservationMessage::Release(self.config.me, position));
-        }
-    }
-
-    fn own_reservation(&self) -> Option<u64> {
-        let mut all = self.replicated.reservations();
-        all.find(|(member, _)| *member == self.config.me)
-            .map(|(_, position)| position)
+    /// Handles a restored checkpoint. A request from before it is never delivered.
+    pub fn restored(&mut self) {
+        self.undelivered = false;
     }
 
     /// Ends reservations that have lasted too long. Several members may do so; the first message in
     /// the order ends the reservation.
-    pub(super) fn end_old_reservations(&mut self) {
-        let left = self.replicated.rest(self.config.me);
-        if let Some(resting) = &mut self.reserving.resting {
+    pub fn tick(&mut self, all: &Reservations, is_online: bool) {
+        if let Some(resting) = &mut self.resting {
+            let left = all.rest(self.me);
             resting.age += 1;
             resting.idle = if left < resting.left {
                 0
@@ -225,79 +178,90 @@ impl Coordinator {
             };
             resting.left = left;
         }
-        let held: Vec<_> = self.replicated.reservations().collect();
-        let ages = &mut self.reserving.ages;
-        ages.retain(|key, _| held.contains(key));
-        if self.state != GroupState::Online {
+        (self.ages).retain(|&(member, position), _| all.position(member) == Some(position));
+        if !is_online {
             return;
         }
-        for key in held {
-            let age = self.reserving.ages.entry(key).or_default();
+        for (member, position) in all.held() {
+            let age = self.ages.entry((member, position)).or_default();
             *age += 1;
             if age.is_multiple_of(RESERVATION_TICKS) {
-                self.reserving
-                    .wish(ReservationMessage::Release(key.0, key.1));
+                self.enqueue(ReservationMessage::Release(member, position));
             }
         }
-        self.release_own();
+        self.release_unused(all);
     }
 
-    /// Counts a tick for the pins of foreign commits, and asks for the end of old ones.
-    pub(super) fn end_old_pins(&mut self) {
-        let ages = std::mem::take(&mut self.reserving.pin_ages);
-        if self.state != GroupState::Online {
+    /// Called after each event, with the last ordered GID. Queues a request that has waited for
+    /// long enough, and answers the sessions whose relation has become free.
+    pub fn settle(&mut self, all: &Reservations, gid: Gid, out: &mut Vec<Effect>) {
+        let me = self.me;
+        // If this member still may not reserve anything, the reservation is not granted.
+        let is_due = |r: &mut DeferredReservation| {
+            all.rest(me) == 0 || r.age >= REST_TICKS_MAX || r.idle >= REST_IDLE_TICKS
+        };
+        if let Some(DeferredReservation { who, relations, .. }) = self.resting.take_if(is_due) {
+            self.enqueue(ReservationMessage::Reserve(who, relations));
+        }
+        if self.kept_out.is_empty() {
             return;
         }
-        for gid in self.replicated.pins.foreign_commits() {
-            let age = ages.get(&gid).map_or(1, |age| age + 1);
-            self.reserving.pin_ages.insert(gid, age);
-            if age.is_multiple_of(FOREIGN_COMMIT_TICKS) {
-                self.reserving.wish(ReservationMessage::Unpin(gid));
-            }
+        let is_free = |relation: &u32, _: &mut _| all.keeps_out(me, *relation).is_none();
+        let freed = self.kept_out.extract_if(.., is_free);
+        for who in freed.flat_map(|(_, waiting)| waiting) {
+            out.push(Effect::verdict(who, Outcome::BarrierReached { gid }));
         }
     }
 
-    /// Offers the next message to the engine.
-    pub(super) fn serve_reserving(&mut self, out: &mut Vec<Effect>) {
-        self.begin_after_rest();
-        let Some(wish) = self.reserving.wishes.front().copied() else {
-            return;
-        };
-        let may_send = !self.waiting.is_refused() && self.availability.may_send();
-        if self.reserving.offered.is_some() || !may_send || self.in_flight.status_out() {
-            return;
-        }
-        self.reported.0 = self.progress;
-        self.quiet_ticks = 0;
-        let payload = match wish {
-            ReservationMessage::Reserve(_, relations) => message::reserve(self.sender(), relations),
-            ReservationMessage::Unpin(gid) => message::unpin(self.sender(), gid),
-            ReservationMessage::Release(member, position) => {
-                message::release(self.sender(), member, position)
-            }
-        };
-        let (token, payload) = self.in_flight.offer_status(payload);
-        self.reserving.offered = Some(token);
-        out.push(Effect::Gcs(GcsCommand::Multicast { token, payload }));
+    /// The message to offer to the engine next.
+    pub fn due(&self) -> Option<ReservationMessage> {
+        let first = self.unsent.front().copied();
+        first.filter(|_| self.offered.is_none())
+    }
+
+    /// Records that the message which was due is on offer with this token.
+    pub fn offered(&mut self, token: u64) {
+        self.offered = Some(token);
+    }
+
+    /// Records that the engine has accepted an offer. Returns the session that waits for its
+    /// delivery.
+    pub fn sent(&mut self, token: u64) -> Option<WorkerTicket> {
+        self.offered.take_if(|offered| *offered == token)?;
+        self.unsent.pop_front()?.session()
+    }
+
+    /// Records that the engine has refused an offer, so its message is due again.
+    pub fn not_sent(&mut self, token: u64) {
+        self.offered.take_if(|offered| *offered == token);
     }
 
     /// Refuses all requests, because this member can no longer order messages.
-    pub(super) fn refuse_reserving(&mut self, out: &mut Vec<Effect>) {
-        let wishes = std::mem::take(&mut self.reserving.wishes);
-        let resting = self.reserving.resting.take().map(|r| r.who);
-        self.reserving.offered = None;
-        self.reserving.session = None;
-        self.reserving.undelivered = false;
-        let refused = wishes.into_iter().filter_map(|wish| match wish {
-            ReservationMessage::Reserve(who, _) => Some(who),
-            ReservationMessage::Release(..) | ReservationMessage::Unpin(_) => None,
-        });
-        let kept_out = std::mem::take(&mut self.reserving.kept_out);
-        for who in refused
-            .chain(resting)
-            .chain(kept_out.into_values().flatten())
+    pub fn refuse_all(&mut self, out: &mut Vec<Effect>) {
+        self.offered = None;
+        self.session = None;
+        self.undelivered = false;
+        let unsent = self.unsent.drain(..).filter_map(|m| m.session());
+        let resting = self.resting.take().map(|r| r.who);
+        let kept_out = std::mem::take(&mut self.kept_out).into_values().flatten();
+        for who in unsent.chain(resting).chain(kept_out) {
+            out.push(Effect::verdict(who, Outcome::NotPrimary));
+        }
+    }
+
+    /// Ends this member's reservation if no session here has it.
+    fn release_unused(&mut self, all: &Reservations) {
+        if self.session.is_none()
+            && !self.undelivered
+            && let Some(position) = all.position(self.me)
         {
-            self.verdict(Some(who), Outcome::NotPrimary, out);
+            self.enqueue(ReservationMessage::Release(self.me, position));
+        }
+    }
+
+    fn enqueue(&mut self, message: ReservationMessage) {
+        if !self.unsent.contains(&message) {
+            self.unsent.push_back(message);
         }
     }
 }

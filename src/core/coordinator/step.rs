@@ -9,6 +9,7 @@ use super::event::{
 use super::fragment_window::FlowControl;
 use super::in_flight::{InFlight, WorkerTicket};
 use super::message::{self, DigestPoint, Message, Report, Role, Sender};
+use super::pin_expiry::PinExpiry;
 use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
@@ -40,6 +41,8 @@ pub struct Coordinator {
     pub(super) waiting: Waiting,
     /// Reservations of this member, and reservations that must end.
     pub(super) reserving: Reserving,
+    /// Pins of foreign commits that must end.
+    pub(super) pin_expiry: PinExpiry,
     /// Own transactions that other members stream.
     pub(super) flow_control: FlowControl,
     /// Decides when the group accepts writes on this server.
@@ -82,7 +85,8 @@ impl Coordinator {
             schema_gid: Gid::ZERO,
             in_flight: InFlight::default(),
             waiting: Waiting::default(),
-            reserving: Reserving::default(),
+            reserving: Reserving::new(config.me),
+            pin_expiry: PinExpiry::default(),
             flow_control: FlowControl::default(),
             dispatch: Dispatch::new(
                 (config.helpers, config.pool),
@@ -238,18 +242,28 @@ impl Coordinator {
                 ticket,
                 gid,
             } => self.await_visible_everywhere((worker, ticket), gid),
+            Event::Reserve { worker, ticket, .. } | Event::AwaitFree { worker, ticket, .. }
+                if self.state != GroupState::Online || self.stopping =>
+            {
+                self.verdict(Some((worker, ticket)), Outcome::NotPrimary, out);
+            }
             Event::Reserve {
                 worker,
                 ticket,
                 relations,
                 waits,
-            } => self.reserve((worker, ticket), relations, waits, out),
-            Event::Release { worker } => self.release(worker, out),
+            } => {
+                let all = self.replicated.reservations();
+                (self.reserving).reserve((worker, ticket), relations, waits, all, out);
+            }
+            Event::Release { worker } => {
+                (self.reserving).release(worker, self.replicated.reservations(), out);
+            }
             Event::AwaitFree {
                 worker,
                 ticket,
                 relation,
-            } => self.await_free((worker, ticket), relation, out),
+            } => self.reserving.await_free((worker, ticket), relation),
             Event::NextHolder {
                 worker,
                 ticket,
@@ -329,8 +343,9 @@ impl Coordinator {
         self.pace_settle(out);
         self.dispatch.run(self.progress.committed, out);
         self.open_if_ready(out);
-        self.serve_reserving(out);
-        self.serve_kept_out(out);
+        let ordered = self.replicated.last_gid();
+        (self.reserving).settle(self.replicated.reservations(), ordered, out);
+        self.offer_due(out);
         self.serve_waiting(out);
         if self.abandoned && self.has_applied_all() {
             return self.left(out);
@@ -455,8 +470,9 @@ impl Coordinator {
             self.offer_held(out);
         }
         self.witness_tick(out);
-        self.end_old_reservations();
-        self.end_old_pins();
+        let is_online = self.state == GroupState::Online;
+        (self.reserving).tick(self.replicated.reservations(), is_online);
+        self.pin_expiry.tick(&self.replicated.pins, is_online);
         self.report_when_quiet(out);
         let stable = (self.restart_gid(), self.replicated.flushed_by_all());
         if stable != self.stable {
@@ -588,12 +604,6 @@ impl Coordinator {
         outcome: Outcome,
         out: &mut Vec<Effect>,
     ) {
-        if let Some((worker, ticket)) = ticket {
-            out.push(Effect::Verdict {
-                worker,
-                ticket,
-                outcome,
-            });
-        }
+        out.extend(ticket.map(|who| Effect::verdict(who, outcome)));
     }
 }

@@ -55,11 +55,6 @@ impl Waiting {
         self.refused = refuses;
     }
 
-    /// Whether the engine refused the last message.
-    pub fn is_refused(&self) -> bool {
-        self.refused
-    }
-
     /// Adds a session for which own message `number` was sent. This is the last message.
     pub fn sent_for(&mut self, number: u64, who: WorkerTicket) {
         self.ordered.push_back((number, who));
@@ -147,20 +142,22 @@ impl Coordinator {
         let due = &mut self.waiting.to_report;
         due.drain(..due.partition_point(|gid| *gid <= reported));
         let report = (due.front()).is_some_and(|gid| *gid <= self.progress.committed);
-        let may_send = !self.waiting.refused && self.availability.may_send();
-        if (barrier || report) && may_send && !self.in_flight.status_out() {
+        if (barrier || report) && self.may_send_status() {
             self.send_status(out);
         }
     }
 
+    /// Whether the engine takes messages, and no status message is on its way.
+    pub(super) fn may_send_status(&self) -> bool {
+        !self.waiting.refused && self.availability.may_send() && !self.in_flight.status_out()
+    }
+
     /// Sends the positions of this member in a message of their own.
     pub(super) fn send_status(&mut self, out: &mut Vec<Effect>) {
-        let now = (self.progress, self.replicated.point());
-        self.reported = now;
-        self.quiet_ticks = 0;
+        let point = self.replicated.point();
+        self.reported.1 = point;
         self.heard.take_new();
-        let (token, payload) = (self.in_flight).offer_status(message::status(self.sender(), now.1));
-        out.push(Effect::Gcs(GcsCommand::Multicast { token, payload }));
+        self.offer_status(message::status(self.sender(), point), out);
     }
 
     /// Whether another member waits for a transaction that is not committed here yet.
@@ -171,7 +168,7 @@ impl Coordinator {
 
     /// Refuses all readers, because this member can no longer order messages.
     pub(super) fn refuse_readers(&mut self, out: &mut Vec<Effect>) {
-        self.refuse_reserving(out);
+        self.reserving.refuse_all(out);
         let waiting = &mut self.waiting;
         let ordered = std::mem::take(&mut waiting.ordered);
         let mut refused = std::mem::take(&mut waiting.asked);

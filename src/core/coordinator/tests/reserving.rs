@@ -176,7 +176,7 @@ fn a_session_waits_while_its_member_rests() {
 }
 
 #[test]
-fn a_wish_that_was_not_sent_is_taken_back() {
+fn a_request_that_was_not_sent_is_taken_back() {
     let mut b = Bench::online();
     b.refuse = Some(Refused::Busy);
     b.reserve(7);
