@@ -230,9 +230,7 @@ fn utility(
             }
             let tables = changed_tables(statement)?;
             fairness::before_strong_locks(&tables)?;
-            if !(top_level && reservation::tries_without(&tables, text)?) {
-                reservation::expect(&tables);
-            }
+            reservation::before_schema_change(&tables, top_level, text)?;
             // See LOCK TABLE in `verdict`.
             if reservation::wants() {
                 consistency::before_snapshot()?;

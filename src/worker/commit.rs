@@ -20,8 +20,8 @@ use pgr_core::certifier::pins::{Refusal, Step};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::encode::Relations;
 use pgr_core::changeset::header::{
-    FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_RESERVED,
-    FLAG_SCHEMA, FLAG_TABLES_COVERED,
+    FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_SCHEMA,
+    FLAG_TABLES_COVERED,
 };
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
@@ -183,10 +183,8 @@ fn last_locks(
 ) -> Result<Option<Claim>> {
     let claim =
         group_locks::commit::before_multicast(relations, coarse, keys, fresh::is_awaited())?;
-    if claim.is_none()
-        && let Some(gid) = reservation::ask_for(coarse)?
-    {
-        barrier::await_visible(gid)?;
+    if claim.is_none() {
+        reservation::before_multicast(coarse)?;
     }
     Ok(claim)
 }
@@ -251,9 +249,7 @@ fn multicast(
     if guc::consistent_after() {
         flags |= FLAG_AWAITED;
     }
-    if reservation::holds() {
-        flags |= FLAG_RESERVED;
-    }
+    flags |= reservation::changeset_flags();
     if pending.changes_schema {
         flags |= FLAG_SCHEMA;
         if shmem::lock_state().mode().trusts_locks_of_schema_changes() {

@@ -4,11 +4,19 @@
 //! A session that has lost several times in a row, or that changes a busy table, has its member
 //! reserve the relations before the first snapshot of its transaction. From then on, no transaction
 //! of another member can win there.
+//!
+//! A transaction calls this module at these points:
+//!
+//! 1. [`before_schema_change`] or [`expect`], if a statement is about to take strong locks.
+//! 2. [`wants`] and [`ask`], before its first snapshot.
+//! 3. [`before_multicast`] and [`changeset_flags`], at COMMIT.
+//! 4. [`used`] when its changeset is ordered, and [`ended`] in any case.
 
 use super::{barrier, fairness, fragments, retry};
 use crate::pg::guard::Result;
 use crate::pg::{rebuild, relation, shmem, transaction};
 use crate::process::channel;
+use pgr_core::changeset::header::FLAG_RESERVED;
 use pgr_core::ids::Gid;
 use pgr_core::limits::RESERVED_RELATIONS_MAX;
 use pgr_core::shmem::clock;
@@ -41,15 +49,23 @@ thread_local! {
 /// reservation.
 pub fn expect(relations: &[u32]) {
     let is_late = transaction::has_xid() && transaction::has_one_snapshot();
-    if !(relations.is_empty() || is_late || holds() || shmem::lock_state().is_on()) {
+    if !(relations.is_empty() || is_late || HOLDS.get() || shmem::lock_state().is_on()) {
         fairness::expect_losses(relations);
     }
 }
 
+/// Called before a statement changes the schema of these tables. `text` is the client's query.
+pub fn before_schema_change(tables: &[u32], top_level: bool, text: &CStr) -> Result<()> {
+    if !(top_level && tries_without(tables, text)?) {
+        expect(tables);
+    }
+    Ok(())
+}
+
 /// Whether a statement that changes these tables may try without a reservation, which saves a round
 /// trip. It may if they are small, and no other member has written for a while. If it loses all the
-/// same, it runs again with one. `text` is the client's query.
-pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
+/// same, it runs again with one.
+fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
     let quiet = clock::now_us().saturating_sub(shmem::applied().applied_at.load(Ordering::Relaxed));
     if relations.is_empty()
         || shmem::lock_state().is_on()
@@ -119,12 +135,11 @@ fn await_in_step() -> Result<()> {
 
 /// Requests a reservation just before the multicast, if the changeset has keys for these whole
 /// relations. Every change of another member in them would be a conflict, so they are reserved
-/// until the verdict. Returns the GID that must be visible before the transaction takes its
-/// snapshot GID, if there was an answer.
-pub fn ask_for(relations: &[u32]) -> Result<Option<Gid>> {
+/// until the verdict. Waits until all that was ordered before the reservation is visible.
+pub fn before_multicast(relations: &[u32]) -> Result<()> {
     let mut wanted = [0; RESERVED_RELATIONS_MAX];
-    if holds() || relations.is_empty() || relations.len() > wanted.len() {
-        return Ok(None);
+    if HOLDS.get() || relations.is_empty() || relations.len() > wanted.len() {
+        return Ok(());
     }
     wanted[..relations.len()].copy_from_slice(relations);
     HOLDS.set(true);
@@ -135,17 +150,19 @@ pub fn ask_for(relations: &[u32]) -> Result<Option<Gid>> {
         relations,
         waits: false,
     })?;
-    if answer.is_none() {
+    if let Some(gid) = answer {
+        barrier::await_visible(gid)?;
+    } else {
         // The member may have a reservation for another session, which this changeset must not end.
         used();
         let _ = channel::request(ToCoordinator::Release);
     }
-    Ok(answer)
+    Ok(())
 }
 
-/// Whether this transaction may have a reservation, which its changeset must name.
-pub fn holds() -> bool {
-    HOLDS.get()
+/// The flags by which the changeset of this transaction ends its reservation, if it may have one.
+pub fn changeset_flags() -> u16 {
+    if HOLDS.get() { FLAG_RESERVED } else { 0 }
 }
 
 /// Records that the changeset was ordered, which ends the reservation.
