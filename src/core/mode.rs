@@ -17,7 +17,7 @@ pub enum Release {
     /// additional checkpoints, encrypted connections, invitations, databases and roles with an OID
     /// of their own on each member, moves to another address, and the hot swap.
     V0_2 = 9,
-    /// Added witnesses, vitals, the group's locks and read leases, further databases, pins,
+    /// Added passive members, vitals, the group's locks and read leases, further databases, pins,
     /// failover slots, the activity of other members, and respect for objects that only one member
     /// has.
     V0_3 = 15,

@@ -482,8 +482,8 @@ fn begin_and_run(
     if let Some(saved) = saved {
         stocks::save(&identity, &saved);
     }
-    if main_loop.core().is_witness() {
-        // A witness has not ended, so another incarnation follows.
+    if main_loop.core().is_passive() {
+        // A passive member has not ended, so another incarnation follows.
         announce(GroupState::Recovering);
     }
     *waiting = main_loop.host().take_command();

@@ -68,7 +68,7 @@ pub struct PgHost {
     long_answers: LongAnswers,
     /// What sessions wait for to get the group's locks, as it was after the last turn.
     wake_condition: (bool, u64, u64),
-    /// Set while this member is a witness.
+    /// Set while this member has failed, and still votes.
     resyncer: Option<Resyncer>,
     /// The resyncer's last step, until the loop has learnt of it.
     step: Option<Step>,

@@ -1,5 +1,5 @@
-//! Brings a witness back: by a new copy from another member, or by trying the changeset again.
-//! [`pgr_core::coordinator::resync`] decides when.
+//! Brings a failed member back: by a new copy from another member, or by trying the changeset
+//! again. [`pgr_core::coordinator::resync`] decides when.
 
 pub(super) mod guest;
 pub mod inherited;
@@ -71,7 +71,7 @@ fn restart_server() -> ! {
     unsafe { nix::libc::_exit(2) }
 }
 
-/// A witness's way back, within one incarnation.
+/// A failed member's way back, within one incarnation.
 pub(super) struct Resyncer {
     reason: String,
     turn: CopyClaim,
@@ -115,7 +115,7 @@ impl Resyncer {
     ) -> Option<Step> {
         let now = Situation {
             me: shmem::group().me(),
-            witness: stats.witness?,
+            passive: stats.passive?,
             members: &stats.members,
             connected,
             leads,
@@ -132,7 +132,7 @@ impl Resyncer {
                     sys::LOG,
                     &format!("replication group: taking a new copy from member {provider}"),
                 );
-                if let Err(why) = transfers.take(End::Member(provider), now.witness.needs) {
+                if let Err(why) = transfers.take(End::Member(provider), now.passive.needs) {
                     self.copy_failed(why);
                 }
             }
@@ -216,13 +216,13 @@ impl Resyncer {
         let news = match (&self.verdict, transfers.progress()) {
             (_, Some(progress)) => progress,
             _ if !self.is_whole && now.providers().is_empty() => {
-                format!("no member that it could copy has GID {}", now.witness.needs)
+                format!("no member that it could copy has GID {}", now.passive.needs)
             }
             (Replaceability::Pending, _) => "it looks what a new copy would delete".into(),
             (Replaceability::Kept(obstacle), _) => {
                 format!("this server keeps its data, because {obstacle}")
             }
-            _ if !now.witness.takes_turns => "a copy needs this release on all members".into(),
+            _ if !now.passive.takes_turns => "a copy needs this release on all members".into(),
             _ if !now.is_spare() => "it waits until the group has a majority without it".into(),
             _ if self.is_whole => "a new copy is whole, and waits for a restart".into(),
             _ if now.copy == CopyStage::Barred => {

@@ -213,18 +213,18 @@ impl World {
         self.ctx.later(10, Happening::AskToJoin { site, life });
     }
 
-    /// A witness restarts with its log: with a copy of a member that is past it, or with its own
-    /// data.
-    pub fn resync_witness(&mut self, site: usize, life: u64) {
+    /// A failed member restarts with its log: with a copy of a member that is past it, or with its
+    /// own data.
+    pub fn resync_failed(&mut self, site: usize, life: u64) {
         let running = self.servers[site].running.as_ref();
-        let Some(witness) = running.and_then(|r| r.replica.core().stats().witness) else {
+        let Some(passive) = running.and_then(|r| r.replica.core().stats().passive) else {
             return;
         };
         let is_past =
-            |s: &&Server| s.state() == GroupState::Online && s.db.committed >= witness.needs;
+            |s: &&Server| s.state() == GroupState::Online && s.db.committed >= passive.needs;
         let copy = self.servers.iter().find(is_past).map(|s| s.db.copy());
-        if copy.is_none() && !witness.has_log {
-            return self.ctx.later(300, Happening::ResyncWitness { site, life });
+        if copy.is_none() && !passive.has_log {
+            return self.ctx.later(300, Happening::ResyncFailed { site, life });
         }
         self.end(site, false);
         if let Some(copy) = copy {

@@ -250,7 +250,7 @@ impl Server {
                 assert!(self.was_poisoned, "{me} only votes: {reason}");
                 ctx.trace(|| format!("{me} only votes: {reason}"));
                 let (site, life, delay) = (self.site, self.life, ctx.rng.between(100, 8000));
-                ctx.later(delay, Happening::ResyncWitness { site, life });
+                ctx.later(delay, Happening::ResyncFailed { site, life });
                 for slot in 0..SLOTS {
                     self.with_locker(ctx, slot, |session, c| session.terminate(c));
                 }

@@ -110,7 +110,7 @@ pub enum Happening {
         site: usize,
         life: u64,
     },
-    ResyncWitness {
+    ResyncFailed {
         site: usize,
         life: u64,
     },
@@ -140,7 +140,7 @@ impl Happening {
             Frame { way: (_, to), .. } => Some((to, None)),
             Arrival { site, .. } => Some((site, None)),
             ToEngine { site, life, .. } => Some((site, Some(life))),
-            AskToJoin { site, life } | CopyAgain { site, life } | ResyncWitness { site, life } => {
+            AskToJoin { site, life } | CopyAgain { site, life } | ResyncFailed { site, life } => {
                 Some((site, Some(life)))
             }
             Connect | Start { .. } | GoOn { .. } | Heal | Fault => None,
@@ -560,7 +560,7 @@ impl World {
             Happening::Start { site } => servers[site].start(ctx),
             Happening::AskToJoin { site, life } => self.ask_to_join(site, life),
             Happening::CopyAgain { site, life } => self.copy_again(site, life),
-            Happening::ResyncWitness { site, life } => self.resync_witness(site, life),
+            Happening::ResyncFailed { site, life } => self.resync_failed(site, life),
             Happening::GoOn { site } => self.go_on(site),
             Happening::Heal => self.heal(),
             Happening::Fault => {

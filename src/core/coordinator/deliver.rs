@@ -305,9 +305,9 @@ impl Coordinator {
             out.push(Effect::Passed { gid, origin, claim });
         }
         if origin == self.config.me {
-            self.witnessing.last_own = gid;
+            self.passive.last_own = gid;
         }
-        if self.is_witness() {
+        if self.is_passive() {
             return self.verdict(ticket, Outcome::Unknown, out);
         }
         // Keys don't say which changes need the schema of which other change. So a schema change is
@@ -420,7 +420,7 @@ impl Coordinator {
     }
 
     /// Replaces the state by a checkpoint. The checkpoint must not contain transactions that this
-    /// copy of the data lacks, unless this member is a witness.
+    /// copy of the data lacks, unless this member is passive.
     fn restore(&mut self, seq: u64, gid: Gid, state: &[u8], out: &mut Vec<Effect>) {
         let restored = match Replicated::decode(state, &self.config.parameters) {
             Ok(restored) => restored,

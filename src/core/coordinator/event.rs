@@ -300,7 +300,7 @@ pub enum Event {
     },
     /// [`gcs::TICK_MS`] has passed.
     Tick,
-    /// This witness claims the turn to resync, or gives it back; see [`super::resync`].
+    /// This failed member claims the turn to resync, or gives it back; see [`super::resync`].
     ClaimResync(bool),
     /// This member can't keep up with the others, or can again.
     Lagging(bool),
@@ -308,8 +308,8 @@ pub enum Event {
     AbandonGroup,
     /// An administrator removes another member, which is not running.
     RemoveMember(MemberId),
-    /// A message of a hot swap for all members. It is dropped unless this member is online or a
-    /// witness.
+    /// A message of a hot swap for all members. It is dropped unless this member is online or
+    /// passive.
     Swap(Bytes),
     /// An order of the lock manager. It is dropped unless this member is online.
     Locks(Order),
@@ -512,8 +512,8 @@ pub struct Stats {
     pub state: GroupState,
     /// Reason if the state is [`GroupState::Failed`].
     pub failure: Option<String>,
-    /// Set if this member is a witness.
-    pub witness: Option<WitnessStats>,
+    /// Set if this member is passive.
+    pub passive: Option<PassiveStats>,
     /// Last GID of the order that was delivered here.
     pub last_ordered: Gid,
     /// Number of changesets in the queue and in helpers.
@@ -544,12 +544,12 @@ pub struct Stats {
 
 /// State of a member that votes and applies nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct WitnessStats {
+pub struct PassiveStats {
     /// The GID that a new copy must have.
     pub needs: Gid,
     /// Whether its log may still reach back to its data, so that it can try again.
     pub has_log: bool,
-    /// Whether all members know witnesses. Otherwise there are no turns and no copies.
+    /// Whether all members read roles. Otherwise there are no turns and no copies.
     pub takes_turns: bool,
     /// Whether its current claim of the turn is in the total order.
     pub is_claim_ordered: bool,

@@ -98,16 +98,17 @@ pub enum Role {
     /// It does, and its database may be open.
     #[default]
     Applies = 0,
-    /// Its database is closed, because it could not apply one. Nobody waits for it.
-    Witness = 1,
-    /// It is a witness that claims the turn to take a new copy or to restart.
+    /// Its database is closed, because it has failed to apply one or has no data. Nobody waits for
+    /// it.
+    Passive = 1,
+    /// It is a failed member that claims the turn to take a new copy or to restart.
     Resyncing = 2,
 }
 
 impl From<u8> for Role {
     fn from(byte: u8) -> Role {
         match byte {
-            1 => Role::Witness,
+            1 => Role::Passive,
             2 => Role::Resyncing,
             _ => Role::Applies,
         }
@@ -556,12 +557,12 @@ mod tests {
         };
         let sender = Sender {
             report: REPORT,
-            role: Role::Witness,
+            role: Role::Passive,
             capabilities,
         };
         let bytes = status(sender, DigestPoint::default());
         assert_eq!(bytes[..8], [2, 4, 7, 1, 4, 3, 2, 1]);
-        assert_eq!(role(&bytes), Role::Witness);
+        assert_eq!(role(&bytes), Role::Passive);
         assert_eq!(super::capabilities(&bytes), capabilities);
         let same = Message::Status(REPORT, DigestPoint::default());
         assert_eq!(parse(&bytes), Ok(same));

@@ -17,6 +17,7 @@ mod in_flight;
 pub mod message;
 mod multicast;
 mod open_transactions;
+mod passive;
 mod pin_expiry;
 mod pool;
 mod replicated;
@@ -31,12 +32,11 @@ pub mod swap;
 pub mod transfer;
 pub mod vitals;
 mod waiting;
-mod witness;
 
 pub use claims::birth_with_locks;
 pub use event::{
     Config, Contention, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats, Outcome,
-    RecoveryAction, Stats, WitnessStats,
+    PassiveStats, RecoveryAction, Stats,
 };
 pub use in_flight::WorkerTicket;
 pub use open_transactions::Bounds;

@@ -203,7 +203,7 @@ impl Replicated {
     }
 
     /// Last GID that is visible on all voters except `me`, as far as reported. `None` if there is
-    /// no other voter. Witnesses don't count, because nobody can read there.
+    /// no other voter. Passive members don't count, because nobody can read there.
     pub fn shown_beside(&self, me: MemberId) -> Option<Gid> {
         let others = self.members.iter().filter(|(id, m)| **id != me && m.voter);
         let open = others.filter(|(_, m)| m.role == Role::Applies);

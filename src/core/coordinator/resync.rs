@@ -1,10 +1,10 @@
-//! Decides when a witness takes a new copy, restarts with it, or tries to apply again.
+//! Decides when a failed member takes a new copy, restarts with it, or tries to apply again.
 //!
-//! A member that restarts does not vote for a moment, so witnesses take turns. A witness claims the
-//! turn in the total order, and acts when its claim is the only one. Of two claims, that of the
-//! lower member number stays. A claim lasts until its member votes again.
+//! A member that restarts does not vote for a moment, so failed members take turns. A failed member
+//! claims the turn in the total order, and acts when its claim is the only one. Of two claims, that
+//! of the lower member number stays. A claim lasts until its member votes again.
 
-use super::event::{MemberStats, WitnessStats};
+use super::event::{MemberStats, PassiveStats};
 use super::message::Role;
 use crate::gcs::TICK_MS;
 use crate::ids::MemberId;
@@ -14,7 +14,7 @@ const ABSENT_TICKS: u32 = (300_000 / TICK_MS) as u32;
 /// Ticks for which a leader delays its restart, so that another member can take over.
 const HAND_OVER_TICKS: u32 = (5_000 / TICK_MS) as u32;
 
-/// How far a witness is with its new copy.
+/// How far a failed member is with its new copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CopyStage {
     /// It may take none now.
@@ -27,12 +27,12 @@ pub enum CopyStage {
     Whole,
 }
 
-/// What a witness knows at a tick.
+/// What a failed member knows at a tick.
 pub struct Situation<'a> {
     /// This member.
     pub me: MemberId,
-    /// Its state as a witness.
-    pub witness: WitnessStats,
+    /// Its state as a failed member.
+    pub passive: PassiveStats,
     /// All members.
     pub members: &'a [MemberStats],
     /// Whether another member is connected.
@@ -45,7 +45,7 @@ pub struct Situation<'a> {
     pub is_retry_due: bool,
 }
 
-/// What a witness does next.
+/// What a failed member does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Claims the turn.
@@ -68,14 +68,14 @@ impl Situation<'_> {
     /// The members that can give a copy.
     #[must_use]
     pub fn providers(&self) -> Vec<MemberId> {
-        let is_past = |m: &&MemberStats| m.last_committed >= self.witness.needs;
+        let is_past = |m: &&MemberStats| m.last_committed >= self.passive.needs;
         let able = self.others().filter(|m| m.role == Role::Applies);
         let ids = able.filter(is_past).map(|m| m.info.id);
         ids.filter(|id| (self.connected)(*id)).collect()
     }
 
     /// Whether the group can spare this member's vote. A group of two never can, so there the
-    /// witness does not wait for that.
+    /// failed member does not wait for that.
     #[must_use]
     pub fn is_spare(&self) -> bool {
         let voters = self.members.iter().filter(|m| m.info.voter).count();
@@ -84,7 +84,7 @@ impl Situation<'_> {
     }
 }
 
-/// This witness's part in taking turns.
+/// This failed member's part in taking turns.
 #[derive(Debug, Default)]
 pub struct CopyClaim {
     claims: bool,
@@ -107,7 +107,7 @@ impl CopyClaim {
     /// Counts a tick, and returns what is to be done.
     pub fn tick(&mut self, now: &Situation) -> Option<Step> {
         let wanted = self.wanted(now);
-        if !now.witness.takes_turns {
+        if !now.passive.takes_turns {
             return wanted;
         }
         let rival = self.lowest_rival(now);
@@ -117,7 +117,7 @@ impl CopyClaim {
             (self.claims, self.leading_ticks) = (claims, 0);
             return Some(if claims { Step::Claim } else { Step::Yield });
         }
-        let step = wanted.filter(|_| now.witness.is_claim_ordered && rival.is_none())?;
+        let step = wanted.filter(|_| now.passive.is_claim_ordered && rival.is_none())?;
         if let Step::Copy(_) = step {
             self.copies += 1;
         } else if now.leads && self.leading_ticks < HAND_OVER_TICKS {
@@ -133,11 +133,11 @@ impl CopyClaim {
             _ if !now.is_spare() => None,
             CopyStage::UnderWay => None,
             CopyStage::Whole => Some(Step::Restart),
-            CopyStage::Due if now.witness.takes_turns && !providers.is_empty() => {
+            CopyStage::Due if now.passive.takes_turns && !providers.is_empty() => {
                 Some(Step::Copy(providers[self.copies % providers.len()]))
             }
             CopyStage::Due | CopyStage::Barred => {
-                (now.is_retry_due && now.witness.has_log).then_some(Step::Retry)
+                (now.is_retry_due && now.passive.has_log).then_some(Step::Retry)
             }
         }
     }
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
     use crate::gcs::MemberInfo;
     use crate::ids::Gid;
-    use Role::{Applies, Resyncing, Witness};
+    use Role::{Applies, Passive, Resyncing};
 
     /// Members from number 1 on. Those that apply have GID 7.
     fn members(roles: &[Role]) -> Vec<MemberStats> {
@@ -180,7 +180,7 @@ mod tests {
     fn of(me: u16, members: &[MemberStats]) -> Situation<'_> {
         Situation {
             me: MemberId(me),
-            witness: WitnessStats {
+            passive: PassiveStats {
                 needs: Gid(7),
                 has_log: true,
                 takes_turns: true,
@@ -195,21 +195,21 @@ mod tests {
     }
 
     #[test]
-    fn of_two_witnesses_one_heals_after_the_other() {
+    fn of_two_failed_members_one_heals_after_the_other() {
         let (mut second, mut third) = (CopyClaim::default(), CopyClaim::default());
         let mut tick = |roles| {
             let all = members(roles);
             (second.tick(&of(2, &all)), third.tick(&of(3, &all)))
         };
         let (claim, copy) = (Some(Step::Claim), Some(Step::Copy(MemberId(1))));
-        assert_eq!(tick(&[Applies, Witness, Witness]), (claim, claim));
-        assert_eq!(tick(&[Applies, Witness, Witness]), (None, None));
+        assert_eq!(tick(&[Applies, Passive, Passive]), (claim, claim));
+        assert_eq!(tick(&[Applies, Passive, Passive]), (None, None));
         assert_eq!(
             tick(&[Applies, Resyncing, Resyncing]),
             (None, Some(Step::Yield))
         );
-        assert_eq!(tick(&[Applies, Resyncing, Witness]), (copy, None));
-        assert_eq!(tick(&[Applies, Applies, Witness]).1, claim);
+        assert_eq!(tick(&[Applies, Resyncing, Passive]), (copy, None));
+        assert_eq!(tick(&[Applies, Applies, Passive]).1, claim);
         assert_eq!(tick(&[Applies, Applies, Resyncing]).1, copy);
         let next = Some(Step::Copy(MemberId(2)));
         assert_eq!(tick(&[Applies, Applies, Resyncing]).1, next);
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn the_claim_of_a_member_that_stays_away_expires() {
-        let all = members(&[Applies, Resyncing, Witness, Applies, Applies]);
+        let all = members(&[Applies, Resyncing, Passive, Applies, Applies]);
         let (mut now, mut turn) = (of(3, &all), CopyClaim::default());
         now.connected = &|id| id.0 != 2;
         assert!((0..ABSENT_TICKS).all(|_| turn.tick(&now).is_none()));
@@ -243,18 +243,18 @@ mod tests {
     }
 
     #[test]
-    fn without_a_provider_a_witness_only_tries_again() {
+    fn without_a_provider_a_failed_member_only_tries_again() {
         let (all, mut turn) = (
-            members(&[Applies, Resyncing, Witness]),
+            members(&[Applies, Resyncing, Passive]),
             CopyClaim::default(),
         );
         let mut now = of(2, &all);
-        now.witness.needs = Gid(8);
+        now.passive.needs = Gid(8);
         assert_eq!(turn.tick(&now), None);
         now.is_retry_due = true;
         assert_eq!(turn.tick(&now), Some(Step::Claim));
         assert_eq!(turn.tick(&now), Some(Step::Retry));
-        now.witness.has_log = false;
+        now.passive.has_log = false;
         assert_eq!(turn.tick(&now), Some(Step::Yield));
     }
 
@@ -262,7 +262,7 @@ mod tests {
     fn no_member_of_an_earlier_release_is_asked_for_a_copy() {
         let (all, mut turn) = (members(&[Applies; 3]), CopyClaim::default());
         let mut now = of(2, &all);
-        now.witness.takes_turns = false;
+        now.passive.takes_turns = false;
         assert_eq!(turn.tick(&now), None);
         now.is_retry_due = true;
         assert_eq!(turn.tick(&now), Some(Step::Retry));

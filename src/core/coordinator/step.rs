@@ -9,11 +9,11 @@ use super::event::{
 use super::fragment_window::FlowControl;
 use super::in_flight::{InFlight, WorkerTicket};
 use super::message::{self, DigestPoint, Message, Report, Role, Sender};
+use super::passive::{PassiveState, concerns_passive};
 use super::pin_expiry::PinExpiry;
 use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
-use super::witness::{Witnessing, concerns_witness};
 use crate::gcs::{MemberInfo, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, Incarnation, MemberId};
@@ -48,7 +48,7 @@ pub struct Coordinator {
     /// Decides when the group accepts writes on this server.
     pub(super) availability: Availability,
     /// Whether this member only votes.
-    pub(super) witnessing: Witnessing,
+    pub(super) passive: PassiveState,
     /// Positions of this member.
     pub(super) progress: Report,
     /// Content of this member's last report, and the number of ticks since.
@@ -99,7 +99,7 @@ impl Coordinator {
                 committed: config.recovered,
                 flushed: Gid::ZERO,
             },
-            witnessing: Witnessing::default(),
+            passive: PassiveState::default(),
             reported: Default::default(),
             quiet_ticks: 0,
             stable: Default::default(),
@@ -158,7 +158,7 @@ impl Coordinator {
         Stats {
             state: self.state,
             failure: self.failure.clone(),
-            witness: self.witness_stats(),
+            passive: self.passive_stats(),
             last_ordered: self.replicated.last_gid(),
             apply_queue: self.dispatch.len(),
             apply_queue_bytes: self.dispatch.bytes(),
@@ -191,7 +191,7 @@ impl Coordinator {
     /// If the caller breaks the contract: a helper reports a changeset that it didn't get, or a
     /// ticket is used twice.
     pub fn step(&mut self, event: Event, out: &mut Vec<Effect>) {
-        if self.has_ended() || self.is_witness() && !concerns_witness(&event) {
+        if self.has_ended() || self.is_passive() && !concerns_passive(&event) {
             self.refuse_after_the_end(event, out);
             return;
         }
@@ -353,13 +353,13 @@ impl Coordinator {
         if self.stopping {
             self.refuse_held(out);
             self.refuse_readers(out);
-            if self.is_witness() && self.availability.is_lost() {
+            if self.is_passive() && self.availability.is_lost() {
                 // No majority can remove this member, and its database must not stay closed for
                 // that.
                 return self.left(out);
             }
             let is_idle = self.in_flight.is_idle() && self.state == GroupState::Online;
-            if (is_idle || self.is_witness()) && !self.remove_sent {
+            if (is_idle || self.is_passive()) && !self.remove_sent {
                 self.leave(out);
             }
         }
@@ -389,7 +389,7 @@ impl Coordinator {
             && self.has_joined()
             && self.availability.is_long_lost()
             && self.role() == Role::Applies
-            && !self.is_witness()
+            && !self.is_passive()
             && self.has_applied_all()
     }
 
@@ -469,7 +469,7 @@ impl Coordinator {
         if self.sends() {
             self.offer_held(out);
         }
-        self.witness_tick(out);
+        self.passive_tick(out);
         let is_online = self.state == GroupState::Online;
         (self.reserving).tick(self.replicated.reservations(), is_online);
         self.pin_expiry.tick(&self.replicated.pins, is_online);
@@ -514,7 +514,7 @@ impl Coordinator {
 
     /// Whether this member has committed all of the order that it can.
     fn has_applied_all(&self) -> bool {
-        self.is_witness() || self.progress.committed == self.replicated.last_gid()
+        self.is_passive() || self.progress.committed == self.replicated.last_gid()
     }
 
     pub(super) fn leave(&mut self, out: &mut Vec<Effect>) {

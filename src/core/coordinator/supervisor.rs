@@ -206,7 +206,7 @@ impl Supervisor {
             id: info.id,
             voter: info.voter,
             connected: is_me,
-            is_witness: false,
+            is_passive: false,
             role: if is_me {
                 self.role
             } else {
@@ -273,7 +273,7 @@ impl Supervisor {
             };
             MemberRow {
                 connected,
-                is_witness: m.role != Role::Applies,
+                is_passive: m.role != Role::Applies,
                 last_committed,
                 flushed,
                 ..self.row(&m.info)

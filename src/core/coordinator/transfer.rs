@@ -141,7 +141,7 @@ impl Sending {
     }
 }
 
-/// The witness's end. An error ends the transfer.
+/// The failed member's end. An error ends the transfer.
 #[derive(Debug, Default)]
 pub struct Receiving {
     received: u64,

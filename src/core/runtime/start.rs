@@ -178,7 +178,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
     let seed = Nonces::new()
         .and_then(|mut n| n.number())
         .map_err(io("read randomness"))?;
-    // A witness cuts its log like any member, even if its data stays behind.
+    // A passive member cuts its log like any member, even if its data stays behind.
     let is_beyond_data = found.marks.first().is_some_and(|m| m.gid > recovered);
     let newest = found.marks.last().filter(|_| is_beyond_data);
     let config = egcs::Config {

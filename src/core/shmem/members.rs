@@ -99,7 +99,7 @@ pub struct MemberRow {
     /// Whether this member is connected to it. True for this member itself.
     pub connected: bool,
     /// Whether it applies no changesets.
-    pub is_witness: bool,
+    pub is_passive: bool,
     /// What it has last said that it is meant to be.
     pub role: MemberRole,
     /// Last committed GID that it reported.
@@ -114,7 +114,7 @@ impl MemberRow {
     /// Whether the member can answer a question that its helpers get.
     #[must_use]
     pub fn answers(&self) -> bool {
-        self.connected && !self.is_witness
+        self.connected && !self.is_passive
     }
 
     /// Its role in the statistics view. A learner does not vote yet.
@@ -147,7 +147,7 @@ impl MemberTable {
                 u64::from(row.id.0)
                     | u64::from(row.voter) << 16
                     | u64::from(row.connected) << 17
-                    | u64::from(row.is_witness) << 18
+                    | u64::from(row.is_passive) << 18
                     | (row.role as u64) << 24,
             );
             words.push(row.last_committed.0);
@@ -177,7 +177,7 @@ impl MemberTable {
                 id: MemberId(w[0] as u16),
                 voter: w[0] & 1 << 16 != 0,
                 connected: w[0] & 1 << 17 != 0,
-                is_witness: w[0] & 1 << 18 != 0,
+                is_passive: w[0] & 1 << 18 != 0,
                 role: MemberRole::from_u8((w[0] >> 24) as u8).unwrap_or_default(),
                 last_committed: Gid(w[1]),
                 flushed: Gid(w[2]),
@@ -268,7 +268,7 @@ mod tests {
             id: MemberId(i),
             voter: i.is_multiple_of(2),
             connected: i.is_multiple_of(3),
-            is_witness: i.is_multiple_of(5),
+            is_passive: i.is_multiple_of(5),
             role: MemberRole::from_u8(i as u8 % 3).unwrap(),
             last_committed: Gid(i.into()),
             flushed: Gid(7),

@@ -82,7 +82,7 @@ impl PgHost {
             Effect::Stalled(false) => tell(sys::LOG, "this server is no longer stalled"),
             Effect::Lagging(true) => tell(sys::LOG, disks::LAGS),
             Effect::Lagging(false) => tell(sys::LOG, "this server keeps up again"),
-            Effect::StoppedApplying(reason) => self.witness(&reason),
+            Effect::StoppedApplying(reason) => self.stopped_applying(&reason),
             Effect::GiveUp(reason) => self.broken = Some(reason),
             Effect::Fail(reason, _) => {
                 close_database(&reason);
@@ -202,7 +202,7 @@ impl PgHost {
         );
     }
 
-    fn witness(&mut self, reason: &str) {
+    fn stopped_applying(&mut self, reason: &str) {
         close_database(reason);
         for helper in self.helpers.stop() {
             self.outbox.withdraw(helper);

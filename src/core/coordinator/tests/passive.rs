@@ -25,7 +25,7 @@ fn fail(b: &mut Bench, helper: u32, gid: u64) {
 }
 
 /// A member that could not apply GID 1.
-fn witness(config: Config) -> Bench {
+fn failed_member(config: Config) -> Bench {
     let mut b = Bench::online_with(config);
     b.deliver_other(0, 100);
     b.applies();
@@ -70,8 +70,8 @@ fn restart(old: &Bench, recovered: u64) -> Bench {
 }
 
 #[test]
-fn a_witness_certifies_applies_nothing_and_holds_no_keys_back() {
-    let mut b = witness(upgraded(0));
+fn a_passive_member_certifies_applies_nothing_and_holds_no_keys_back() {
+    let mut b = failed_member(upgraded(0));
     assert!(b.failure().ends_with("damaged") && !b.core.has_ended());
     b.deliver_other(1, 101);
     b.write(7, 1, 102);
@@ -81,7 +81,7 @@ fn a_witness_certifies_applies_nothing_and_holds_no_keys_back() {
     let (role, report) = status(&mut b);
     assert_eq!(
         (role, report.horizon.0, report.committed.0),
-        (Role::Witness, 2, 0)
+        (Role::Passive, 2, 0)
     );
     let hands_over =
         |e: &Effect| matches!(e, Effect::Gcs(GcsCommand::HandOver(to)) if *to == [OTHER]);
@@ -90,9 +90,9 @@ fn a_witness_certifies_applies_nothing_and_holds_no_keys_back() {
 
 #[test]
 fn members_of_an_earlier_release_get_no_role() {
-    let mut b = witness(config(0));
+    let mut b = failed_member(config(0));
     assert_eq!(status(&mut b).0, Role::Applies);
-    assert!(!b.core.stats().witness.unwrap().takes_turns);
+    assert!(!b.core.stats().passive.unwrap().takes_turns);
 }
 
 #[test]
@@ -107,11 +107,11 @@ fn lower_gids_are_committed_first_and_a_copy_must_have_all_own_ones() {
     b.applied(1, 1);
     b.deliver_own();
     assert_eq!(b.verdicts(), [(7, 1, Outcome::Unknown)]);
-    assert_eq!(b.core.stats().witness.unwrap().needs, Gid(3));
+    assert_eq!(b.core.stats().passive.unwrap().needs, Gid(3));
 }
 
 #[test]
-fn a_writer_does_not_wait_for_a_witness() {
+fn a_writer_does_not_wait_for_a_passive_member() {
     let mut b = Bench::online();
     b.write(7, 1, 100);
     b.deliver_own();
@@ -130,7 +130,7 @@ fn a_writer_does_not_wait_for_a_witness() {
         number: 1,
     };
     let sender = Sender {
-        role: Role::Witness,
+        role: Role::Passive,
         ..Sender::default()
     };
     b.deliver(id, message::status(sender, DigestPoint::default()));
@@ -138,8 +138,8 @@ fn a_writer_does_not_wait_for_a_witness() {
 }
 
 #[test]
-fn a_former_witness_opens_when_it_shows_what_nobody_waited_for() {
-    let mut old = witness(upgraded(0));
+fn a_former_passive_member_opens_when_it_shows_what_nobody_waited_for() {
+    let mut old = failed_member(upgraded(0));
     status(&mut old);
     let mut b = restart(&old, 1);
     b.deliver_other(1, 101);
@@ -150,27 +150,27 @@ fn a_former_witness_opens_when_it_shows_what_nobody_waited_for() {
 }
 
 #[test]
-fn a_witness_cuts_its_log_except_during_its_turn_and_votes_without_it() {
-    let mut b = witness(upgraded(0));
+fn a_passive_member_cuts_its_log_except_during_its_turn_and_votes_without_it() {
+    let mut b = failed_member(upgraded(0));
     other_has(&mut b, 1);
     status(&mut b);
     assert_eq!(b.core.stable.0, Gid(1));
     b.step(Event::ClaimResync(true));
     b.deliver_other(1, 101);
     other_has(&mut b, 2);
-    assert!(!b.core.stats().witness.unwrap().is_claim_ordered);
+    assert!(!b.core.stats().passive.unwrap().is_claim_ordered);
     assert_eq!(status(&mut b).0, Role::Resyncing);
-    assert!(b.core.stats().witness.unwrap().is_claim_ordered);
+    assert!(b.core.stats().passive.unwrap().is_claim_ordered);
     assert_eq!(b.core.stable.0, Gid(1));
 
     let mut b = restart(&b, 0);
-    assert!(!b.core.stats().witness.unwrap().has_log);
-    assert_eq!(status(&mut b).0, Role::Witness);
+    assert!(!b.core.stats().passive.unwrap().has_log);
+    assert_eq!(status(&mut b).0, Role::Passive);
 }
 
 #[test]
-fn a_witness_leaves_with_or_without_a_majority() {
-    let mut b = witness(upgraded(0));
+fn a_passive_member_leaves_with_or_without_a_majority() {
+    let mut b = failed_member(upgraded(0));
     b.step(Event::StopGroup);
     let removes = |e: &Effect| matches!(e, Effect::Gcs(GcsCommand::Remove(ME)));
     assert!(b.effects.iter().any(removes) && !b.core.has_ended());
