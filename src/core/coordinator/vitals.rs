@@ -77,7 +77,7 @@ impl Vitals {
 struct Frame {
     vitals: Vitals,
     /// The member that an administrator wants as the leader after this term.
-    wish: Option<MemberId>,
+    requested_leader: Option<MemberId>,
     /// The sender's clock.
     sent: Time,
     /// `sent` of the receiver's last frame, plus the time for which the sender has had that.
@@ -104,7 +104,7 @@ impl Frame {
         v.collations
             .into_iter()
             .for_each(|version| out.put_u16_le(version));
-        out.put_u16_le(self.wish.map_or(0, |member| member.0));
+        out.put_u16_le(self.requested_leader.map_or(0, |member| member.0));
         out.put_u64_le(micros(Some(self.sent)));
         out.put_u64_le(micros(self.echo));
         if v.max_prepared.is_some() || v.clock.is_some() {
@@ -134,7 +134,8 @@ impl Frame {
                 flush: time(bytes.try_get_u64_le().ok()?),
                 collations: [bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?],
             },
-            wish: Some(MemberId(bytes.try_get_u16_le().ok()?)).filter(|member| member.0 != 0),
+            requested_leader: Some(MemberId(bytes.try_get_u16_le().ok()?))
+                .filter(|member| member.0 != 0),
             sent: time(bytes.try_get_u64_le().ok()?)?,
             echo: time(bytes.try_get_u64_le().ok()?),
             other_clocks: Vec::new(),
@@ -185,7 +186,7 @@ pub struct Monitor {
     own: Vitals,
     /// The last leader, with its term.
     led: Option<Leadership>,
-    wish: Option<(MemberId, Time)>,
+    requested_leader: Option<(MemberId, Time)>,
     heard: BTreeMap<MemberId, PeerVitals>,
     told: BTreeMap<MemberId, Time>,
     history: History,
@@ -233,7 +234,7 @@ impl Monitor {
             me,
             own: Vitals::default(),
             led: None,
-            wish: None,
+            requested_leader: None,
             heard: BTreeMap::new(),
             told: BTreeMap::new(),
             history: History::default(),
@@ -247,7 +248,7 @@ impl Monitor {
     /// Records who leads. Returns the leader if it is a new one.
     pub fn led_by(&mut self, leadership: Leadership) -> Option<MemberId> {
         if leadership.term != self.own.term {
-            (self.own.term, self.wish) = (leadership.term, None);
+            (self.own.term, self.requested_leader) = (leadership.term, None);
         }
         let leader = leadership.leader.filter(|_| self.led != Some(leadership))?;
         self.own.elections += u64::from(self.led.replace(leadership).is_some());
@@ -305,8 +306,8 @@ impl Monitor {
     }
 
     /// Asks for another leader, for a while.
-    pub fn wish(&mut self, leader: MemberId, now: Time) {
-        self.wish = Some((leader, now));
+    pub fn request_leader(&mut self, leader: MemberId, now: Time) {
+        self.requested_leader = Some((leader, now));
         self.is_chosen = leader == self.me;
         self.told.clear();
     }
@@ -331,7 +332,8 @@ impl Monitor {
             ..own
         };
         self.history.ordered(own.ordered, now);
-        self.wish.take_if(|(_, since)| now - *since > VALIDITY);
+        self.requested_leader
+            .take_if(|(_, since)| now - *since > VALIDITY);
         self.told
             .retain(|id, at| connected.contains(id) && now - *at < INTERVAL);
         let due = connected.iter().filter(|id| !self.told.contains_key(id));
@@ -345,7 +347,7 @@ impl Monitor {
     fn frame_for(&self, id: MemberId, now: Time) -> Frame {
         Frame {
             vitals: self.own,
-            wish: self.wish.map(|(leader, _)| leader),
+            requested_leader: self.requested_leader.map(|(leader, _)| leader),
             sent: now,
             echo: self
                 .recent(id, now)
@@ -382,12 +384,12 @@ impl Monitor {
         if frame.echo.is_none() {
             self.told.remove(&from);
         }
-        // A wish may arrive after the election that it has caused.
-        if let Some(wish) = frame
-            .wish
+        // A request may arrive after the election that it has caused.
+        if let Some(requested) = frame
+            .requested_leader
             .filter(|_| frame.vitals.term >= self.own.term.saturating_sub(1))
         {
-            self.is_chosen = wish == self.me;
+            self.is_chosen = requested == self.me;
         }
         let ordered = self.own.ordered.max(frame.vitals.ordered);
         (self.pace).heard(from, frame.vitals.committed, ordered, heard.lag, now);
@@ -471,11 +473,11 @@ impl Monitor {
         let is_unfit = self.own.state.yields()
             || matches!(self.own.state, GroupState::Failed | GroupState::Witness);
         if !is_stopping && !is_unfit {
-            let wished = self
-                .wishes(now)
-                .find(|wish| fit.iter().any(|(id, _)| id == wish));
-            if let Some(wished) = wished {
-                return vec![wished];
+            let requested = self
+                .requested_leaders(now)
+                .find(|leader| fit.iter().any(|(id, _)| id == leader));
+            if let Some(requested) = requested {
+                return vec![requested];
             }
             let writer = self.writers.main().filter(|_| !self.is_chosen);
             fit.retain(|(id, heard)| {
@@ -499,14 +501,14 @@ impl Monitor {
     }
 
     /// The leaders that administrators have asked for in this term.
-    fn wishes(&self, now: Time) -> impl Iterator<Item = MemberId> {
+    fn requested_leaders(&self, now: Time) -> impl Iterator<Item = MemberId> {
         let others = self
             .heard
             .keys()
             .filter_map(move |id| self.recent(*id, now));
         let others = others.filter(|heard| heard.frame.vitals.term == self.own.term);
-        let own = self.wish.map(|(leader, _)| leader);
+        let own = self.requested_leader.map(|(leader, _)| leader);
         own.into_iter()
-            .chain(others.filter_map(|heard| heard.frame.wish))
+            .chain(others.filter_map(|heard| heard.frame.requested_leader))
     }
 }

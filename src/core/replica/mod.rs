@@ -100,7 +100,7 @@ impl<S: Server> Replica<S> {
             Event::NoRoom(gid) => self.supervisor.no_room(gid, self.server().monotonic()),
             Event::SetLeader(member) => {
                 let now = self.server().monotonic();
-                self.supervisor.monitor.wish(member, now);
+                self.supervisor.monitor.request_leader(member, now);
             }
         }
     }

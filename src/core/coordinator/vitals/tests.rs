@@ -17,10 +17,10 @@ fn online(priority: u16) -> Vitals {
     }
 }
 
-fn frame(vitals: Vitals, wish: Option<MemberId>) -> Bytes {
+fn frame(vitals: Vitals, requested_leader: Option<MemberId>) -> Bytes {
     Frame {
         vitals,
-        wish,
+        requested_leader,
         sent: ms(0),
         echo: None,
         other_clocks: Vec::new(),
@@ -104,7 +104,7 @@ fn the_fit_member_with_the_highest_priority_leads() {
 }
 
 #[test]
-fn a_wish_ends_with_its_term() {
+fn a_request_for_a_leader_ends_with_its_term() {
     let mut monitor = leader(online(0), online(0), online(0));
     monitor.frame(TWO, frame(online(0), Some(THREE)), ms(1));
     assert_eq!(monitor.successors(&[TWO, THREE], false, ms(2)), [THREE]);
@@ -162,7 +162,7 @@ fn the_member_that_does_nearly_all_writes_leads_unless_another_was_chosen() {
         [],
         "a lower priority"
     );
-    m.wish(ONE, ms(25_000));
+    m.request_leader(ONE, ms(25_000));
     assert_eq!(after_writes(m, online(1), 25..60, [0, 100]), []);
     for (term, leader) in [(2, THREE), (3, ONE)] {
         m.led_by(Leadership {
