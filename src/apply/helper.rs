@@ -122,7 +122,7 @@ pub fn main(number: u32) -> Result<()> {
                     log_pool();
                 }
                 guard::check_interrupts()?;
-                let longest = sweeper.is_some().then_some(wait::LOOK_INTERVAL);
+                let longest = sweeper.as_ref().and_then(Sweeper::longest_sleep);
                 wait::idle(longest, sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
             }
         }

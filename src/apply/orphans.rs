@@ -5,22 +5,26 @@ use crate::pg::guard::Result;
 use crate::pg::xact_log::{self, LOG};
 use crate::pg::{elog, shmem, sys};
 use crate::process::view;
-use crate::process::wait::LOOK_INTERVAL;
+use crate::process::wait::{self, LOOK_INTERVAL, Topic};
 use crate::worker::group_xid;
 use pgr_core::ids::MemberId;
 use pgr_core::xact_log::id::Number;
 use pgr_core::xact_log::message::Message;
 use pgr_core::xact_log::orphans::{Hold, Sighting, Watch};
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Most numbers in one message. The next look finds the others.
 const NUMBERS_MAX: usize = 4096;
 
-/// Looks for orphans now and then.
+/// Looks for orphans once in a [`LOOK_INTERVAL`], while any group id is open.
+///
+/// Before each look it registers for [`Topic::GroupIds`]. So an id is either seen by that look, or
+/// its opening wakes this process, which then looks again.
 pub(super) struct Sweeper {
     watch: Watch,
     due: Instant,
+    has_looked: bool,
 }
 
 impl Sweeper {
@@ -28,15 +32,28 @@ impl Sweeper {
         Sweeper {
             watch: Watch::default(),
             due: Instant::now(),
+            has_looked: false,
         }
     }
 
-    /// Called between transactions, at least once in a [`LOOK_INTERVAL`].
+    /// How long the helper may sleep before the next sweep. `None` if it may until it is woken.
+    pub fn longest_sleep(&self) -> Option<Duration> {
+        let must_look =
+            !self.has_looked || self.watch.has_open() || wait::has_news(Topic::GroupIds);
+        must_look.then_some(LOOK_INTERVAL)
+    }
+
+    /// Called between transactions, and after each sleep.
     pub fn sweep(&mut self) -> Result<()> {
-        if !xact_log::exists() || !shmem::group().is_online() || Instant::now() < self.due {
+        if !shmem::group().is_online() || Instant::now() < self.due {
             return Ok(());
         }
         self.due = Instant::now() + LOOK_INTERVAL;
+        self.has_looked = true;
+        wait::watch(Topic::GroupIds);
+        if !xact_log::exists() {
+            return Ok(());
+        }
         let mut numbers = self.watch.look(&LOG, sight)?;
         numbers.truncate(NUMBERS_MAX);
         let commits = false;

@@ -199,6 +199,19 @@ pub fn notify(topic: Topic) {
         .notify(topic, all, |slot| latch::wake(SlotNo(slot)));
 }
 
+/// Has the next news of this topic wake the process, outside of a [`Wait`]. The caller looks at its
+/// condition afterwards.
+pub fn watch(topic: Topic) {
+    let any = &shmem::shared().control().watched;
+    any.watch(&own().watched, topic as u32);
+}
+
+/// Whether there was news of this topic since [`watch`]. If not, the next news wakes the process.
+#[must_use]
+pub fn has_news(topic: Topic) -> bool {
+    !own().watched.has(topic)
+}
+
 /// Sleeps until a process without work is woken, or for so long.
 pub fn idle(longest: Option<Duration>, event: u32) {
     latch::sleep(longest, event);

@@ -1,5 +1,6 @@
 //! Changes of the log of group ids, by the process that has the commit turn.
 
+use super::wait::{self, Topic};
 use crate::pg::guard::Result;
 use crate::pg::xact_log::{self, LOG};
 use crate::pg::{commit_gid, shmem, transaction};
@@ -47,7 +48,11 @@ pub fn before_commit() -> Result<()> {
     };
     match message {
         Message::Count {} => assign(LOG.count(turn, State::Committed(xid))?),
-        Message::Open {} => LOG.count(turn, State::Open(origin)).map(drop),
+        Message::Open {} => {
+            LOG.count(turn, State::Open(origin))?;
+            wait::notify(Topic::GroupIds);
+            Ok(())
+        }
         Message::Own { number } => {
             LOG.set(number, State::Committed(xid))?;
             assign(number)

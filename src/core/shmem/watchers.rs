@@ -27,6 +27,8 @@ pub enum Topic {
     Slots = 1 << 7,
     /// This member has begun to lead.
     Lead = 1 << 8,
+    /// A transaction of any member has opened a group id.
+    GroupIds = 1 << 9,
 }
 
 /// A set of topics: those of one process, or those of any.
@@ -59,10 +61,15 @@ impl Watched {
         }
     }
 
+    /// Whether the topic is in the set. News takes it out before the process is woken.
+    #[must_use]
+    pub fn has(&self, topic: Topic) -> bool {
+        self.0.load(Ordering::SeqCst) & topic as u32 != 0
+    }
+
     fn take(&self, topic: Topic) -> bool {
         let bit = topic as u32;
-        self.0.load(Ordering::SeqCst) & bit != 0
-            && self.0.fetch_and(!bit, Ordering::SeqCst) & bit != 0
+        self.has(topic) && self.0.fetch_and(!bit, Ordering::SeqCst) & bit != 0
     }
 }
 
@@ -81,6 +88,7 @@ mod tests {
         any.watch(&all[0], Topic::Group as u32);
         any.watch(&all[2], Topic::Group as u32 | Topic::Slots as u32);
         assert_eq!(woken(Topic::Group), [0, 2]);
+        assert!(!all[2].has(Topic::Group) && all[2].has(Topic::Slots));
         assert!(woken(Topic::Group).is_empty() && woken(Topic::Room).is_empty());
         assert_eq!(woken(Topic::Slots), [2]);
     }

@@ -68,6 +68,12 @@ pub struct Watch {
 }
 
 impl Watch {
+    /// Whether a number was open at the last look.
+    #[must_use]
+    pub fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     /// The numbers that should be ended now.
     pub fn look<S: Store>(
         &mut self,

@@ -236,6 +236,12 @@ fn an_orphan_is_one_that_is_gone_or_whose_member_stays_away() {
         assert_eq!(look(Sighting::Away), [0; 0]);
     }
     assert_eq!(look(Sighting::Away), [3]);
+    for number in [1, 3] {
+        assert!(watch.has_open());
+        sure(log.end(number, State::Aborted(11)));
+        sure(watch.look(&log, |_, _| Sighting::Running));
+    }
+    assert!(!watch.has_open());
     assert!(Hold::Above(2).covers(3) && !Hold::Above(2).covers(2));
 }
 
