@@ -7,7 +7,6 @@
 
 use super::{Certifier, Verdict};
 use crate::changeset::decode::Changeset;
-use crate::changeset::entry::Entry;
 use crate::changeset::header::{
     FLAG_LOCKS_LISTED, FLAG_PINS, FLAG_PLAIN, FLAG_STRICT, Header, ISOLATION_SERIALIZABLE,
 };
@@ -79,11 +78,7 @@ impl Step {
         if changeset.header().flags & FLAG_PINS == 0 {
             return None;
         }
-        let opened = changeset.open().ok()?;
-        opened.entries().find_map(|entry| match entry {
-            Ok(Entry::Message { prefix, content }) if prefix == PREFIX => Step::decoded(content),
-            _ => None,
-        })
+        changeset.message(PREFIX)
     }
 }
 

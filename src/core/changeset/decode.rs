@@ -7,10 +7,12 @@ use super::error::DecodeError;
 use super::fragment_list::FragmentList;
 use super::header::{CHECKSUM, FLAG_SCHEMA, Header, MAGIC, VERSION};
 use super::outline::Outline;
+use crate::codec::Codec;
 use crate::limits::{CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX};
 use crate::writeset::key::Keys;
 use crate::writeset::varint;
 use std::borrow::Cow;
+use std::ffi::CStr;
 
 /// A changeset with valid lengths and checksum. Certification needs no more. Apply must
 /// [`Changeset::open`] it.
@@ -102,6 +104,16 @@ impl<'a> Changeset<'a> {
         };
         let all = 0..bytes.len();
         Ok(Opened::new(bytes, all))
+    }
+
+    /// The first valid message with this prefix among its own entries.
+    #[must_use]
+    pub fn message<T: Codec>(&self, wanted: &CStr) -> Option<T> {
+        let opened = self.open().ok()?;
+        opened.entries().find_map(|entry| match entry {
+            Ok(Entry::Message { prefix, content }) if prefix == wanted => T::decoded(content),
+            _ => None,
+        })
     }
 
     /// Size of the entries when they are open.

@@ -2,10 +2,9 @@
 
 use super::id::Number;
 use crate::changeset::decode::Changeset;
-use crate::changeset::entry::Entry;
 use crate::changeset::header::FLAG_GROUP_XID;
 use crate::changeset::{Key, LockMode};
-use crate::codec::{Codec, variants};
+use crate::codec::variants;
 use crate::ids::Gid;
 use crate::writeset::hash::{KeyHash, What};
 use std::ffi::CStr;
@@ -51,16 +50,8 @@ impl Message {
         if changeset.header().flags & FLAG_GROUP_XID == 0 {
             return None;
         }
-        let find = || {
-            let opened = changeset.open().ok()?;
-            opened.entries().find_map(|entry| match entry {
-                Ok(Entry::Message { prefix, content }) if prefix == PREFIX => {
-                    Message::decoded(content)
-                }
-                _ => None,
-            })
-        };
-        let found = (!changeset.outline().has_only_rows()).then(find);
+        let found =
+            (!changeset.outline().has_only_rows()).then(|| changeset.message::<Message>(PREFIX));
         Some(found.flatten().unwrap_or(Message::Count {}))
     }
 }
