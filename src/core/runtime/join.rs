@@ -75,16 +75,14 @@ pub fn join(
     gid: Gid,
     go_on: &mut dyn FnMut(Option<&str>) -> bool,
 ) -> Result<MemberId, JoinError> {
-    let random = |e| StartError::Io("read randomness".into(), e);
     let disk = site.disk()?;
-    let mut nonces = Nonces::new().map_err(random)?;
     let known = Identity::load(&disk)?.filter(|i| i.group == group);
     let identity = match known {
         Some(member) if member.member.0 != 0 => return Ok(member.member),
         // An earlier request for another address is not continued.
         Some(asking) if asking.address == site.address => asking,
         _ => {
-            let nonce = nonces.number().map_err(random)?;
+            let nonce = request_nonce()?;
             let (member, incarnation) = (MemberId(0), Incarnation(0));
             Identity {
                 group,
@@ -112,12 +110,11 @@ pub fn again(
     gid: Gid,
     go_on: &mut dyn FnMut(Option<&str>) -> bool,
 ) -> Result<MemberId, JoinError> {
-    let nonce = Nonces::new().and_then(|mut nonces| nonces.number());
     let fresh = Identity {
         group,
         member: former.map_or(MemberId(0), |former| former.member),
         incarnation: Incarnation(0),
-        nonce: nonce.map_err(|e| StartError::Io("read randomness".into(), e))?,
+        nonce: request_nonce()?,
         address: site.address.clone(),
     };
     // A request whose member has lived must not be repeated: the server would be that member again,
@@ -156,7 +153,7 @@ fn enter(
         fingerprint: site.fingerprint.clone(),
         replaces,
     };
-    let nonces = Nonces::new().map_err(|e| StartError::Io("read randomness".into(), e))?;
+    let nonces = Nonces::new().map_err(no_randomness)?;
     let mut asking = Asking::new(site, group, nonces, go_on);
     asking.request = request.encode();
     loop {
@@ -190,8 +187,7 @@ pub fn secrets(
     until: u32,
     go_on: &mut dyn FnMut(Option<&str>) -> bool,
 ) -> Result<Vec<Secret>, JoinError> {
-    let random = |e| StartError::Io("read randomness".into(), e);
-    let mut asking = Asking::new(site, group, Nonces::new().map_err(random)?, go_on);
+    let mut asking = Asking::new(site, group, Nonces::new().map_err(no_randomness)?, go_on);
     asking.local.incarnation = Incarnation(until);
     asking.takes_plain = false;
     loop {
@@ -204,6 +200,16 @@ pub fn secrets(
         }
         asking.pause()?;
     }
+}
+
+/// The number by which the group recognizes a repeated request to join.
+fn request_nonce() -> Result<u128, StartError> {
+    let nonce = Nonces::new().and_then(|mut nonces| nonces.number());
+    nonce.map_err(no_randomness)
+}
+
+fn no_randomness(error: io::Error) -> StartError {
+    StartError::Io("read randomness".into(), error)
 }
 
 /// Whether a member of this group answers at an address. A server that knows no secret any more
