@@ -34,4 +34,23 @@
 		return pgr_guard_failed; \
 	} while (0)
 
+/*
+ * Calls a function whose body is a PGR_GUARD in a subtransaction, which is
+ * rolled back if the function fails.  So the transaction can go on after the
+ * error.  Needs access/xact.h and utils/resowner.h.
+ */
+#define PGR_IN_SUBTRANSACTION(guarded_call) \
+	do { \
+		MemoryContext pgr_outer_context = CurrentMemoryContext; \
+		ResourceOwner pgr_outer_owner = CurrentResourceOwner; \
+		BeginInternalSubTransaction(NULL); \
+		MemoryContextSwitchTo(pgr_outer_context); \
+		if (guarded_call) \
+			RollbackAndReleaseCurrentSubTransaction(); \
+		else \
+			ReleaseCurrentSubTransaction(); \
+		MemoryContextSwitchTo(pgr_outer_context); \
+		CurrentResourceOwner = pgr_outer_owner; \
+	} while (0)
+
 #endif

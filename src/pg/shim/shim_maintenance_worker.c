@@ -157,17 +157,7 @@ write_anew(Oid table, Oid index, ErrorData **edata)
 static void
 try_write_anew(Oid table, Oid index, ErrorData **failure)
 {
-	MemoryContext context = CurrentMemoryContext;
-	ResourceOwner owner = CurrentResourceOwner;
-
-	BeginInternalSubTransaction(NULL);
-	MemoryContextSwitchTo(context);
-	if (write_anew(table, index, failure))
-		RollbackAndReleaseCurrentSubTransaction();
-	else
-		ReleaseCurrentSubTransaction();
-	MemoryContextSwitchTo(context);
-	CurrentResourceOwner = owner;
+	PGR_IN_SUBTRANSACTION(write_anew(table, index, failure));
 }
 
 /*

@@ -101,21 +101,12 @@ request_share_lock(Oid table, ErrorData **edata)
 static bool
 try_share_lock(Oid table, int timeout)
 {
-	MemoryContext context = CurrentMemoryContext;
-	ResourceOwner owner = CurrentResourceOwner;
 	ErrorData  *error = NULL;
 	int			level = NewGUCNestLevel();
 
 	(void) set_config_option("lock_timeout", psprintf("%d", timeout), PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_SAVE, true, 0, false);
-	BeginInternalSubTransaction(NULL);
-	MemoryContextSwitchTo(context);
-	if (request_share_lock(table, &error))
-		RollbackAndReleaseCurrentSubTransaction();
-	else
-		ReleaseCurrentSubTransaction();
-	MemoryContextSwitchTo(context);
-	CurrentResourceOwner = owner;
+	PGR_IN_SUBTRANSACTION(request_share_lock(table, &error));
 	AtEOXact_GUC(false, level);
 	if (error == NULL)
 		return true;

@@ -144,18 +144,9 @@ try_drop(const char *name, ErrorData **edata)
 static void
 drop_unless_used(const char *name)
 {
-	MemoryContext context = CurrentMemoryContext;
-	ResourceOwner owner = CurrentResourceOwner;
 	ErrorData  *failure = NULL;
 
-	BeginInternalSubTransaction(NULL);
-	MemoryContextSwitchTo(context);
-	if (try_drop(name, &failure))
-		RollbackAndReleaseCurrentSubTransaction();
-	else
-		ReleaseCurrentSubTransaction();
-	MemoryContextSwitchTo(context);
-	CurrentResourceOwner = owner;
+	PGR_IN_SUBTRANSACTION(try_drop(name, &failure));
 	if (failure == NULL)
 		return;
 	if (failure->sqlerrcode != ERRCODE_OBJECT_IN_USE)
