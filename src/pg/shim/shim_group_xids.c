@@ -15,7 +15,7 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
-/* Rust.  Both return the XID itself if it has no group ID. */
+/* Rust.  Returns the XID itself if it has no group ID. */
 extern TransactionId pgr_group_xmin(TransactionId xid, bool is_own);
 
 bool		pgr_freezes_xmins = false;
