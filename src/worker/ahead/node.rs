@@ -182,7 +182,7 @@ impl NodeGuess {
             let Some(busy) = self.refused.filter(|l| is_due && l.mode != Mode::Insert) else {
                 break;
             };
-            if self.foreseen().fails_before(busy) {
+            if self.attempt(|window| window.fails_before(busy))? != Some(false) {
                 break;
             }
             // The guess may be wrong that an UPDATE changes a key. If it does not, the executor

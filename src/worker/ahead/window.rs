@@ -104,12 +104,22 @@ impl Window {
 
     /// Foresees the locks of up to `count` waiting rows, with the values that the session has now.
     pub fn foresee(&mut self, count: usize) -> Result<()> {
+        self.foreseen = self.forecast(count, Forecast::new(self.query))?;
+        Ok(())
+    }
+
+    /// Whether the executor fails on a unique value before it needs this foreseen lock.
+    pub fn fails_before(&self, lock: Lock) -> Result<bool> {
+        let mut forecast = Forecast::new(self.query);
+        forecast.seek_duplicate();
+        Ok(self
+            .forecast(self.foreseen.rows(), forecast)?
+            .fails_before(lock))
+    }
+
+    fn forecast(&self, count: usize, mut forecast: Forecast) -> Result<Foreseen> {
         let known = |serial: &Serial| prefetch::values(values::space(serial.sequence));
         let columns: Vec<Vec<i64>> = self.open.iter().map(known).collect();
-        let mut forecast = Forecast::new(self.query);
-        if self.takes_all {
-            forecast.seek_duplicate();
-        }
         for (nth, row) in self.waiting.iter().take(count).enumerate() {
             let values: Vec<i64> = columns.iter().map_while(|c| c.get(nth).copied()).collect();
             forecast.add(&self.rows, *row, (&self.open, &values))?;
@@ -123,8 +133,7 @@ impl Window {
                 break;
             }
         }
-        self.foreseen = forecast.finish()?;
-        Ok(())
+        forecast.finish()
     }
 
     /// The first waiting row.
