@@ -44,7 +44,8 @@ pub fn list_locks() -> Result<Vec<Lock>> {
     }
     transaction::enter()?;
     let (mut listed, database) = (Vec::new(), membership::number());
-    for lock in locks::of_relations()? {
+    let relation_locks = locks::of_relations()?;
+    for lock in &relation_locks {
         let oid = lock.relation;
         if lock.database == 0 || oid < FIRST_NORMAL_OID {
             // Row locks in catalogs have no keys.
@@ -110,7 +111,7 @@ pub fn list_locks() -> Result<Vec<Lock>> {
     );
     let own = group_locks::transaction_of(shmem::my_slot().0);
     let tables: BTreeSet<u32> = match channel::slot().backend_state.awaited_for(own) {
-        Some(BackendLockState::SEVERAL_TABLES) => locks::of_relations()?
+        Some(BackendLockState::SEVERAL_TABLES) => relation_locks
             .iter()
             .filter(|lock| lock.modes != 0)
             .map(|lock| lock.relation)
@@ -135,7 +136,7 @@ fn awaited(table: u32, mode: Mode) -> Option<Lock> {
 }
 
 /// Waits for the transactions that were prepared during a wait for the lockers of this table.
-pub fn await_lockers(table: u32) -> Result<()> {
+pub fn await_former_lockers(table: u32) -> Result<()> {
     await_rows(awaited(table, Mode::Update).as_slice(), true).map(drop)
 }
 
@@ -176,8 +177,8 @@ pub fn is_open(gid: Gid) -> Result<bool> {
 
 /// Waits for its end.
 pub fn await_end(gid: Gid) -> Result<()> {
-    two_phase::take_lock(&tag_of_gid(gid), SHARE, true)?;
-    two_phase::release_lock(&tag_of_gid(gid), SHARE)
+    locks::take_tag(&tag_of_gid(gid), SHARE, true)?;
+    locks::release_tag(&tag_of_gid(gid), SHARE)
 }
 
 fn has_new_storage(oid: u32) -> Result<bool> {
@@ -210,7 +211,7 @@ fn tagged(lock: Lock) -> Option<(sys::LOCKTAG, i32)> {
 /// Leaves the transaction with the listed locks, and those of this member's own tables if it is a
 /// session's. Called at its turn.
 pub fn keep_only(listed: &[Lock], gid: Gid) -> Result<()> {
-    two_phase::take_lock(&tag_of_gid(gid), EXCLUSIVE, false)?;
+    locks::take_tag(&tag_of_gid(gid), EXCLUSIVE, false)?;
     let mut kept = BTreeSet::new();
     for lock in listed {
         let Some((tag, mode)) = tagged(*lock) else {
@@ -219,12 +220,12 @@ pub fn keep_only(listed: &[Lock], gid: Gid) -> Result<()> {
         // The other locks only make sessions wait, and no session can be told to release one.
         let is_relation = lock.key.space.is(Space::OBJECTS);
         if !group_locks::is_held(&tag, mode)
-            && !two_phase::take_lock(&tag, mode, is_relation)?
+            && !locks::take_tag(&tag, mode, is_relation)?
             && lock.key.space.is_relation()
             && let Some((tag, mode)) = tagged(unlisted(lock.key.space.0, Mode::KeyShare))
         {
             // Sessions then ask for the pins. Nobody has this lock in a conflicting mode.
-            two_phase::take_lock(&tag, mode, true)?;
+            locks::take_tag(&tag, mode, true)?;
         }
         kept.extend(is_relation.then_some((tag.locktag_field2, mode)));
     }
@@ -248,10 +249,10 @@ pub fn await_rows(rows: &[Lock], waits: bool) -> Result<bool> {
         .filter(|_| two_phase::has_any())
         .filter_map(|lock| tagged(*lock))
     {
-        if !two_phase::take_lock(&tag, mode, waits)? {
+        if !locks::take_tag(&tag, mode, waits)? {
             return Ok(false);
         }
-        two_phase::release_lock(&tag, mode)?;
+        locks::release_tag(&tag, mode)?;
     }
     Ok(true)
 }

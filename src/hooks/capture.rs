@@ -6,7 +6,7 @@ use crate::pg::heap::{self, Slot};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::sys;
 use crate::worker::foreign;
-use crate::worker::locks::rows;
+use crate::worker::locks::{catalog_rows, rows};
 use crate::worker::{self, large, unlogged};
 use pgr_core::changeset::entry::TruncateOptions;
 use std::ffi::{CStr, c_char, c_int};
@@ -126,7 +126,7 @@ unsafe extern "C" fn pgr_do_truncates(rel: sys::Relation) {
         return boundary(|| foreign::before_write(&relation::name(rel)));
     }
     capture(|| truncate::begins(rel));
-    boundary(|| rows::before_storage_change(rel));
+    boundary(|| catalog_rows::before_storage_change(rel));
 }
 
 #[unsafe(no_mangle)]

@@ -12,7 +12,7 @@ use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
 use crate::worker::ahead;
 use crate::worker::locks::rows::{self, Policy};
-use crate::worker::locks::{catalogs, loans, objects};
+use crate::worker::locks::{catalog_rows, catalogs, loans, objects};
 use std::ffi::{c_char, c_int};
 
 /// The session has asked for a lock that the group may have to know of.
@@ -111,6 +111,7 @@ unsafe extern "C" fn pgr_do_lock_row(
 fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> bool {
     boundary(|| {
         Ok(ahead::before_old(rel, place, usage, policy)?
+            && catalog_rows::before_old(rel, place, usage, policy)?
             && rows::before_old(rel, place, usage, policy)?)
     })
 }
@@ -135,7 +136,7 @@ unsafe extern "C" fn pgr_do_lock_old_row(
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_lock_catalog_row(catalog: u32, &tid: &sys::ItemPointerData) {
-    boundary(|| rows::before_catalog_row(catalog, tid));
+    boundary(|| catalog_rows::before_catalog_row(catalog, tid));
 }
 
 #[unsafe(no_mangle)]

@@ -9,7 +9,7 @@ use crate::pg::unlogged::Heap;
 use crate::pg::{backend, maintenance, shmem, sys};
 use crate::process::membership;
 use crate::utility::{index_builds, reindex, unlogged};
-use crate::worker::locks::rows;
+use crate::worker::locks::catalog_rows;
 use crate::worker::{large, sequence};
 use std::ffi::{c_char, c_int};
 
@@ -74,7 +74,7 @@ unsafe extern "C" fn pgr_do_index_built(table: sys::Relation, index: sys::Relati
             unlogged::before_check(table, false)?;
         }
         if scope::current() != Scope::Local {
-            rows::before_storage_change(table)?;
+            catalog_rows::before_storage_change(table)?;
         }
         if schema::index_built(table, index, again)? {
             large::send_ahead()?;

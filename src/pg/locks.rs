@@ -127,3 +127,17 @@ pub fn relation_tag(database: u32, relation: u32) -> sys::LOCKTAG {
         tag.assume_init()
     }
 }
+
+/// Takes a lock for the transaction. Returns false if it is not free, and the caller doesn't wait.
+pub fn take_tag(tag: &sys::LOCKTAG, mode: c_int, waits: bool) -> Result<bool> {
+    // SAFETY: a live tag; in a transaction.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_take_lock(tag, mode, waits, out, e)
+    })
+}
+
+/// Releases a lock of [`take_tag`].
+pub fn release_tag(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
+    // SAFETY: a live tag.
+    guard::call0(|e| unsafe { sys::pgr_shim_release_tag(tag, mode, e) })
+}

@@ -2,7 +2,7 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use std::ffi::{CStr, c_int, c_void};
+use std::ffi::{CStr, c_void};
 
 /// A prepared transaction of this server.
 pub type Prepared = sys::PgrPrepared;
@@ -74,20 +74,6 @@ pub fn finish(name: &CStr, commits: bool) -> Result<()> {
 pub fn release_object_locks() -> Result<()> {
     // SAFETY: in a transaction without a subtransaction.
     guard::call0(|e| unsafe { sys::pgr_shim_release_object_locks(e) })
-}
-
-/// Takes a lock for the transaction. Returns false if it is not free, and the caller doesn't wait.
-pub fn take_lock(tag: &sys::LOCKTAG, mode: c_int, waits: bool) -> Result<bool> {
-    // SAFETY: a live tag; in a transaction.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_take_lock(tag, mode, waits, out, e)
-    })
-}
-
-/// Releases a lock of [`take_lock`].
-pub fn release_lock(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
-    // SAFETY: a live tag.
-    guard::call0(|e| unsafe { sys::pgr_shim_release_tag(tag, mode, e) })
 }
 
 /// The current user.

@@ -22,7 +22,7 @@ use crate::process::wait::RequiredState;
 use crate::process::{channel, failover};
 use crate::worker::inquiry::Need;
 use crate::worker::large;
-use crate::worker::locks::{maintenance_workers, rows, session};
+use crate::worker::locks::{catalog_rows, maintenance_workers, session};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::job::{Job, VacuumOptions, Work};
 use std::cell::{Cell, RefCell};
@@ -240,7 +240,7 @@ pub fn rewrite(rel: Handle, index: u32) -> Result<()> {
 
 fn keep_grants_away(table: Handle) -> Result<()> {
     if reaches(Reach::InvalidIndexes) && !is_builtin(table) {
-        rows::before_storage_change(table)?;
+        catalog_rows::before_storage_change(table)?;
     }
     Ok(())
 }
@@ -271,7 +271,7 @@ pub fn analyzed(rel: Handle) -> Result<()> {
         return maintenance_workers::conclude(0, Work::Vacuum { table, options });
     }
     next_command()?;
-    rows::await_class_row(rel)?;
+    catalog_rows::await_class_row(rel)?;
     transaction::enter()?;
     table_lock::held(table, sys::ShareUpdateExclusiveLock as i32)?;
     send_statistics(table, rel)?;

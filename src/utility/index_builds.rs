@@ -16,7 +16,7 @@ use crate::pg::{names, rebuild, relation, shmem, sys};
 use crate::process::membership;
 use crate::process::view::others;
 use crate::worker::inquiry::{self, Need, Poll, Silence};
-use crate::worker::locks::{maintenance_workers, rows};
+use crate::worker::locks::{catalog_rows, maintenance_workers};
 use pgr_core::ids::Gid;
 use pgr_core::limits::ANSWERS_KEPT;
 use pgr_core::locks::job::Work;
@@ -50,7 +50,7 @@ pub fn begin(is_unique: bool, tables: &[u32]) -> Result<()> {
     open_scope(Scope::Schema);
     for table in tables.iter().filter(|_| HAS_MAINTENANCE_WORKERS.get()) {
         if let Some(table) = relation::open(*table, sys::ShareUpdateExclusiveLock as i32)? {
-            rows::before_storage_change(table)?;
+            catalog_rows::before_storage_change(table)?;
             relation::close(table, 0)?;
         }
     }

@@ -6,6 +6,7 @@
 
 mod advisory;
 pub mod ask;
+pub mod catalog_rows;
 mod catalog_uses;
 pub mod catalogs;
 pub mod commit;

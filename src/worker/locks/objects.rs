@@ -467,16 +467,18 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
         return Ok(());
     };
     // The lock manager looks for this member's lockers only after the wait for the others.
-    for holder in victim::blockers(tag, mode)?.running {
-        let slot = shmem::shared().slot(SlotNo(holder.process.cast_unsigned()));
-        slot.backend_state.set_awaited(holder.id, lock);
+    if lock.mode == Mode::AccessExclusive {
+        for holder in victim::blockers(tag, mode)?.running {
+            let slot = shmem::shared().slot(SlotNo(holder.process.cast_unsigned()));
+            slot.backend_state.set_awaited(holder.id, lock);
+        }
     }
     while let Some(fencing_token) = begin()? {
         match ask_for_remote_locks(lock, WaitPolicy::Drain {}, fencing_token)? {
             Outcome::Granted(gid) => {
                 ask::await_grant(gid)?;
                 return match lock.mode {
-                    Mode::AccessExclusive => prepare::await_lockers(tag.locktag_field2),
+                    Mode::AccessExclusive => prepare::await_former_lockers(tag.locktag_field2),
                     _ => Ok(()),
                 };
             }

@@ -4,27 +4,19 @@ use super::ask::{self, Outcome, StatementCount};
 use super::deferrable::Change;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
 use super::{objects, prefetch, prepared, turns};
-use crate::capture::relation::{Relation, is_catalog, lookup as relation_of};
+use crate::capture::relation::{Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
-use crate::capture::scope::{self, Scope};
-use crate::capture::{catalog_locks, change, transaction as captured};
-use crate::pg::catalog::Row;
+use crate::capture::{change, transaction as captured};
 use crate::pg::group_locks::{self, Place, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::schema::{self, Object};
-use crate::pg::{backend, locks, shmem, sys, transaction, two_phase};
-use crate::process::{channel, membership};
+use crate::pg::{shmem, transaction};
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::fairness::is_optimistic;
-use pgr_core::changeset::LockMode;
-use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
+use pgr_core::ids::Gid;
 use pgr_core::limits::KEYS_EXACT_MAX;
-use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::locks::request::{Acquire, KEYS_MAX, Locks, WaitPolicy};
-use pgr_core::session::phase::Phase;
-use pgr_core::shmem::part::Upkeep;
-use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::KEY_WRITES_ONLY;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -66,22 +58,7 @@ fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
 pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
     let wait_policy = objects::wait_policy(policy == Policy::Wait);
     let Some(relation) = awaited(rel)? else {
-        let oid = relation::oid(rel);
-        // Writers of catalogs lock a row as if they deleted it, and would wait for FOR KEY SHARE.
-        let is_busy = match usage {
-            Use::Lock(mode)
-                if mode != LockMode::KeyShare && is_catalog(oid) && waits_for_catalogs() =>
-            {
-                !(lock_parts(rel, place.tid, mode, policy == Policy::Wait)?
-                    && lock_catalog_row(oid, place.tid, usage, wait_policy, true)?)
-            }
-            _ => false,
-        };
-        return if is_busy {
-            refuse(rel, policy)
-        } else {
-            Ok(true)
-        };
+        return Ok(true);
     };
     prefetch::before_row()?;
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
@@ -100,7 +77,7 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
 }
 
 /// The outcome of [`before_old`] for a row that another member holds.
-fn refuse(rel: Handle, policy: Policy) -> Result<bool> {
+pub(super) fn refuse(rel: Handle, policy: Policy) -> Result<bool> {
     if policy == Policy::Fail {
         let name = relation::name(rel);
         return Err(PgError::new(
@@ -124,237 +101,6 @@ pub(super) fn explain_order(error: PgError) -> PgError {
         )),
         None => error,
     }
-}
-
-/// Called before a row of a catalog, or a page of a large object, is replaced or deleted. If
-/// another member does that first, the heap finds the row changed, as on one server.
-pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
-    if !waits_for_catalogs() {
-        return Ok(());
-    }
-    if catalog_locks::may_need(oid) || may_set_hint(oid) {
-        lock_catalog_row(oid, tid, Use::Delete, WaitPolicy::Wait {}, true)?;
-    }
-    if is_catalog(oid)
-        && scope::current() == Scope::Schema
-        && shmem::lock_state().mode().waits_at_origin()
-    {
-        before_part_changes(oid, tid)?;
-    }
-    Ok(())
-}
-
-/// The lock of all rows of a catalog that describe parts of one table, such as its columns.
-///
-/// A query that locks such a row takes this, and ROW EXCLUSIVE on the table. The latter keeps out
-/// most schema changes, so only those with SHARE UPDATE EXCLUSIVE pay a round trip for this lock.
-fn of_parts(catalog: u32, table: u32, mode: LockMode) -> Lock {
-    let id = KeyHash::new(table, What::Locks).finish();
-    Lock::new(Space(catalog, membership::number()), id, Mode::of_row(mode))
-}
-
-/// The same lock in PostgreSQL's lock manager, because the group's row locks let sessions of one
-/// member pass each other. Nothing else takes page locks on the heap of a catalog.
-fn of_parts_here(catalog: u32, table: u32, mode: LockMode) -> (sys::LOCKTAG, i32) {
-    let tag = sys::LOCKTAG {
-        locktag_field3: table,
-        locktag_type: sys::LOCKTAG_PAGE as u8,
-        ..locks::relation_tag(backend::database(), catalog)
-    };
-    (tag, Mode::of_row(mode).of_tuple().lock_number())
-}
-
-/// The permanent tables and indexes of which a row of a catalog describes a part. Tables come
-/// first, because statements lock them in that order.
-fn tables_of_part(catalog: Handle, tid: sys::ItemPointerData) -> Result<Vec<u32>> {
-    let row = row_at(catalog, tid)?.filter(catalog_locks::is_part);
-    let is_table = |o: &Object| o.class == sys::RelationRelationId && o.oid >= FIRST_NORMAL_OID;
-    let mut tables = Vec::new();
-    for table in row.iter().flat_map(Row::owners).filter(is_table) {
-        match relation::persistence_and_kind(table.oid)? {
-            (b'p' | b'u', b'i' | b'I') => tables.push(table.oid),
-            (b'p' | b'u', _) => tables.insert(0, table.oid),
-            _ => {}
-        }
-    }
-    Ok(tables)
-}
-
-fn holds_at_least(table: u32, weakest: u32) -> bool {
-    let tag = locks::relation_tag(backend::database(), table);
-    (weakest..=sys::AccessExclusiveLock).any(|mode| group_locks::is_held(&tag, mode as i32))
-}
-
-/// Waits for the queries that have locked a row which a schema change is going to change.
-fn before_part_changes(catalog: u32, tid: sys::ItemPointerData) -> Result<()> {
-    let Some(rel) = relation::open_unlocked(catalog)? else {
-        return Ok(());
-    };
-    let tables = tables_of_part(rel, tid)?;
-    relation::close(rel, 0)?;
-    if tables
-        .iter()
-        .any(|table| holds_at_least(*table, sys::ShareLock))
-    {
-        return Ok(());
-    }
-    // Only the lock of its table guards the row of a column, and GRANT takes none.
-    if let (sys::AttributeRelationId, [table]) = (catalog, &tables[..]) {
-        relation::lock(*table, sys::ShareUpdateExclusiveLock as i32)?;
-    }
-    // A query locks the parts of all these tables, so one of them is enough.
-    let held = tables
-        .into_iter()
-        .find(|table| holds_at_least(*table, sys::ShareUpdateExclusiveLock));
-    if let Some(table) = held.filter(|_| shmem::lock_state().mode().locks_catalogs()) {
-        let (local, mode) = of_parts_here(catalog, table, LockMode::Update);
-        two_phase::take_lock(&local, mode, true)?;
-        acquire(
-            &[of_parts(catalog, table, LockMode::Update)],
-            WaitPolicy::Wait {},
-            true,
-        )?;
-    }
-    Ok(())
-}
-
-/// Called before a query locks a row of a catalog. Returns false if the parts of its table are
-/// not free, and the query doesn't wait.
-fn lock_parts(
-    catalog: Handle,
-    tid: sys::ItemPointerData,
-    mode: LockMode,
-    waits: bool,
-) -> Result<bool> {
-    if !shmem::lock_state().mode().locks_catalogs() {
-        return Ok(true);
-    }
-    for table in tables_of_part(catalog, tid)? {
-        if !lock_parts_of(relation::oid(catalog), table, mode, waits)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Gets [`of_parts`] and the lock of the table. It never waits for one of them while it holds the
-/// other, because the holder of either may go on to take both.
-fn lock_parts_of(catalog: u32, table: u32, mode: LockMode, waits: bool) -> Result<bool> {
-    let parts = of_parts(catalog, table, mode);
-    let (local, local_mode) = of_parts_here(catalog, table, mode);
-    // ANALYZE writes its catalog under the lock of the table alone.
-    let table_mode = match catalog {
-        sys::StatisticRelationId => sys::ShareUpdateExclusiveLock,
-        _ => sys::RowExclusiveLock,
-    } as i32;
-    let (whole, kept) = (locks::relation_tag(backend::database(), table), count());
-    while two_phase::take_lock(&local, local_mode, waits)? {
-        if acquire(&[parts], objects::wait_policy(waits), true)?.is_some()
-            && locks::take_if_free(table, table_mode)?
-        {
-            // Others then wait for the table, and don't hold it against this session's next change.
-            if mode != LockMode::Share {
-                locks::take_if_free(table, sys::ShareUpdateExclusiveLock as i32)?;
-            }
-            return Ok(true);
-        }
-        release(kept);
-        ask::flush();
-        two_phase::release_lock(&local, local_mode)?;
-        if !waits {
-            break;
-        }
-        relation::lock(table, table_mode)?;
-        // If the parts are free, the session keeps its place before those who await the table.
-        if lock_parts_of(catalog, table, mode, false)? {
-            return Ok(true);
-        }
-        two_phase::release_lock(&whole, table_mode)?;
-    }
-    Ok(false)
-}
-
-fn row_at(catalog: Handle, tid: sys::ItemPointerData) -> Result<Option<Row>> {
-    let command = u32::MAX;
-    let live = group_locks::live_row(catalog, Place { tid, command }, false)?;
-    live.map(|tuple| Row::of(catalog, tuple)).transpose()
-}
-
-/// The database that a row describes, or to whose settings it belongs.
-fn database_of(row: &Row) -> Option<Object> {
-    if row.catalog() == sys::DatabaseRelationId {
-        return row.object();
-    }
-    let oid = row.number(sys::Anum_pg_db_role_setting_setdatabase);
-    let class = sys::DatabaseRelationId;
-    (oid != 0).then_some(Object { class, oid })
-}
-
-/// A temporary child or trigger sets a hint of its permanent table, and ANALYZE clears it. The
-/// change stays local, but a helper would wait for the row.
-fn may_set_hint(catalog: u32) -> bool {
-    catalog == sys::RelationRelationId
-        && (scope::current() == Scope::Open || channel::slot().upkeep() == Some(Upkeep::Lazy))
-        && shmem::lock_state().mode().waits_at_origin()
-        && objects::can_ask()
-}
-
-/// Called before a table is truncated or gets an index. Helpers then write its row of `pg_class`,
-/// which GRANT changes without a lock that would keep it away.
-pub fn before_storage_change(table: Handle) -> Result<()> {
-    lock_class_row(table, true)
-}
-
-/// Waits for such a GRANT, as ANALYZE does on one server.
-pub fn await_class_row(table: Handle) -> Result<()> {
-    lock_class_row(table, false)
-}
-
-fn lock_class_row(table: Handle, keeps: bool) -> Result<()> {
-    let is_permanent = relation::form(table).relpersistence as u8 != b't';
-    if waits_for_catalogs() && is_permanent && !relation::is_created_here(table) {
-        let tid = group_locks::class_row(relation::oid(table))?;
-        lock_catalog_row(
-            sys::RelationRelationId,
-            tid,
-            Use::Lock(LockMode::Share),
-            WaitPolicy::Wait {},
-            keeps,
-        )?;
-    }
-    Ok(())
-}
-
-fn waits_for_catalogs() -> bool {
-    waits() && channel::phase() == Phase::Open
-}
-
-/// Returns false if the row is not free, and `wait_policy` doesn't wait.
-fn lock_catalog_row(
-    oid: u32,
-    tid: sys::ItemPointerData,
-    usage: Use,
-    wait_policy: WaitPolicy,
-    keeps: bool,
-) -> Result<bool> {
-    let Some(rel) = relation::open_unlocked(oid)? else {
-        return Ok(true);
-    };
-    let locks = row_locks::of_catalog_row(rel, tid, usage)?;
-    // DROP DATABASE changes these rows only at its turn, where nobody may be in its way.
-    if [sys::DatabaseRelationId, sys::DbRoleSettingRelationId].contains(&oid)
-        && locks.is_some()
-        && shmem::lock_state().mode().waits_at_origin()
-        && let Some(database) = row_at(rel, tid)?.as_ref().and_then(database_of)
-    {
-        scope::within(Scope::Local, || {
-            schema::lock(database, sys::AccessShareLock as i32)
-        })?;
-    }
-    relation::close(rel, 0)?;
-    locks.map_or(Ok(true), |locks| {
-        Ok(acquire(&locks, wait_policy, keeps)?.is_some())
-    })
 }
 
 /// Called before a row is inserted speculatively. Returns false if the session must look for a
@@ -590,7 +336,7 @@ pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
 
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `wait_policy`
 /// doesn't wait. The session holds them afterwards if `keeps`.
-fn acquire(locks: &[Lock], wait_policy: WaitPolicy, keeps: bool) -> Result<Option<Gid>> {
+pub(super) fn acquire(locks: &[Lock], wait_policy: WaitPolicy, keeps: bool) -> Result<Option<Gid>> {
     let mut rest = locks;
     let mut gid = Gid::ZERO;
     // After each ordinary request, which may have waited, it asks for all the rest again.
