@@ -41,6 +41,7 @@ mod templates;
 mod tools;
 mod trips;
 mod two_phase;
+mod two_phase_slots;
 mod whole_server;
 mod without_begin;
 mod xids;
