@@ -242,7 +242,7 @@ fn members_that_keep_their_data_vote_and_hold_nobody_back() {
 }
 
 #[test]
-fn a_witness_ends_its_sessions_hands_the_lead_over_and_tries_again() {
+fn a_failed_member_ends_its_sessions_hands_the_lead_over_and_tries_again() {
     let group = group("witness-leads", 2, TABLES);
     let [first, second] = &group.servers[..] else {
         unreachable!()

@@ -22,7 +22,7 @@ impl Group {
         self.turn(at, |manager| manager.question(ticket, question));
     }
 
-    fn wish(&mut self, who: Who, space: Space) {
+    fn want_loan(&mut self, who: Who, space: Space) {
         let is_sequence = false;
         self.tell(who, Question::Borrow { space, is_sequence });
     }
@@ -34,7 +34,7 @@ impl Group {
     }
 
     fn borrow(&mut self) {
-        self.wish(BORROWER, TABLE);
+        self.want_loan(BORROWER, TABLE);
         self.post(BORROWER, Group::request(&[row(1)]));
         assert_eq!(self.hops_until_granted(BORROWER), 2);
     }
@@ -120,7 +120,7 @@ fn nothing_is_lent_against_a_whole_table_nor_at_once_against_many_keys() {
         let in_second = |id| Lock::new(SECOND_TABLE, id, Mode::Write);
         assert!((0..=LISTED_KEYS_MAX as u64).all(|id| group.takes(AT_HOME, row(id + 10))));
         assert!(group.acquire(OTHER, &[Lock::new(SECOND_TABLE, 0, Mode::Whole)]));
-        group.wish(BORROWER, SECOND_TABLE);
+        group.want_loan(BORROWER, SECOND_TABLE);
         group.borrow();
         assert!(!group.takes(BORROWER, row(2)) && !group.takes(BORROWER, in_second(2)));
     });
@@ -132,7 +132,7 @@ fn the_home_and_two_borrowers_take_turns() {
         let sessions = [AT_HOME, BORROWER, OTHER];
         let (mut next, mut taken) = (1, [0; 3]);
         for who in sessions {
-            group.wish(who, TABLE);
+            group.want_loan(who, TABLE);
         }
         // In each hop, a session that does not wait locks up to ten rows.
         for _ in 0..300 {
@@ -161,7 +161,7 @@ fn a_request_for_the_tables_of_two_borrowers_gets_both() {
     Group::run("two borrowers", |group| {
         let in_second = |id| Lock::new(SECOND_TABLE, id, Mode::Write);
         group.borrow();
-        group.wish(OTHER, SECOND_TABLE);
+        group.want_loan(OTHER, SECOND_TABLE);
         assert!(group.acquire(OTHER, &[in_second(1)]));
         let (ticket, locks) = (Ticket { slot: 1, number: 1 }, vec![row(2), in_second(2)]);
         group.members[0].0.with_table(|t| t.set_asking(1, 1));
@@ -279,7 +279,7 @@ fn beside_many_keys_of_others_each_key_still_has_one_grantor() {
     Group::run("filter", |group| {
         assert!((100..100_000).all(|id| group.takes(AT_HOME, row(id))));
         assert!(group.acquire(OTHER, &[row(99)]));
-        group.wish(BORROWER, TABLE);
+        group.want_loan(BORROWER, TABLE);
         assert!((1..=3).all(|id| group.acquire(BORROWER, &[row(id)])));
         group.settle();
         assert!(!(99..100_000).any(|id| group.takes(BORROWER, row(id))));
@@ -301,7 +301,7 @@ fn a_table_is_lent_beside_a_large_transaction() {
         // The filter for more is a frame of several parts.
         let held = super::rows().min(500_000);
         assert!((1..=held).all(|id| group.takes(AT_HOME, row(id))));
-        group.wish(BORROWER, TABLE);
+        group.want_loan(BORROWER, TABLE);
         let is_lent = (held + 1..held + 50).any(|id| {
             assert!(group.acquire(BORROWER, &[row(id)]));
             group.settle();

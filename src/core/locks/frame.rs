@@ -5,7 +5,7 @@
 use super::ahead::{Ahead, Grant, Values};
 use super::job::Job;
 use super::key::{Held, Lock, Mode, Space};
-use super::loan::{Loan, Return, Wish};
+use super::loan::{Loan, LoanRequest, Return};
 use super::request::{Acquire, Answer, WaitPolicy};
 use super::stock::Cursor;
 use super::survey::{Findings, Scope};
@@ -95,7 +95,7 @@ pub enum Message {
     /// Returns values that a session has not used.
     PutBack { values: Values },
     /// Asks a home for a loan, once the last request of the session in this slot is answered.
-    Borrow { slot: u32, wish: Wish },
+    Borrow { slot: u32, request: LoanRequest },
     /// The answer to that, if there is one.
     Loan { loan: Loan },
     /// Tells a borrower that requests wait for its loans.
@@ -132,7 +132,7 @@ variants!(Message {
     15 => Grant { ticket, grant },
     16 => Withdraw { ticket },
     17 => PutBack { values },
-    18 => Borrow { slot, wish },
+    18 => Borrow { slot, request },
     19 => Loan { loan },
     20 => Recall {},
     21 => Extend {},

@@ -21,7 +21,7 @@ use crate::limits::{LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};
 
 /// The tables and sequences that a session wants to borrow from one home.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Wish {
+pub struct LoanRequest {
     /// The tables.
     pub tables: Vec<Space>,
     /// The sequences.
@@ -30,7 +30,7 @@ pub struct Wish {
     pub last_set: Gid,
 }
 
-impl Wish {
+impl LoanRequest {
     pub(super) fn spaces(&self) -> impl Iterator<Item = Space> {
         self.tables.iter().chain(&self.sequences).copied()
     }
@@ -49,7 +49,7 @@ pub struct Loan {
     pub gid: Gid,
     /// The next values of the sequences.
     pub values: Vec<Values>,
-    /// As in the wish. A later setval makes the values void.
+    /// As in the loan request. A later setval makes the values void.
     pub last_set: Gid,
 }
 
@@ -72,7 +72,7 @@ pub struct Return {
     pub values: Vec<Values>,
 }
 
-fields!(Wish {
+fields!(LoanRequest {
     tables,
     sequences,
     last_set

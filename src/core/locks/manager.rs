@@ -281,8 +281,8 @@ impl<S: Server> Manager<S> {
         match slice.message {
             Message::Answer { ticket, answer } => self.answered(from, version, ticket, answer),
             Message::Grant { ticket, grant } => self.granted(from, version, ticket, grant),
-            Message::Borrow { slot, wish } => {
-                self.asked_for_loan(Owner { member: from, slot }, version, wish)
+            Message::Borrow { slot, request } => {
+                self.asked_for_loan(Owner { member: from, slot }, version, request)
             }
             Message::Loan { loan } => self.borrowed(from, version, loan),
             Message::Fetch { space } => self.fetched(from, space),

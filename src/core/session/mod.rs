@@ -2,9 +2,9 @@
 
 pub mod budget;
 pub mod demand;
+pub mod loan_policy;
 pub mod oid_share;
 pub mod phase;
 pub mod retry_buffer;
 pub mod savepoints;
 pub mod wait_rule;
-pub mod wishes;

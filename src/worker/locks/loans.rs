@@ -8,7 +8,7 @@ use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::key::Space;
 use pgr_core::locks::request::Question;
 use pgr_core::locks::table::Table;
-use pgr_core::session::wishes::{Lendable, Trips};
+use pgr_core::session::loan_policy::{Lendable, Trips};
 use std::cell::RefCell;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -56,7 +56,7 @@ fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
         return;
     }
     group_locks::set_counts_trips(true);
-    for (space, is_sequence) in with(|s| s.wishes.before_trip(keys, spaces)) {
+    for (space, is_sequence) in with(|s| s.loan_policy.before_trip(keys, spaces)) {
         // If the queue is full, the session goes on without that loan.
         send(0, Question::Borrow { space, is_sequence });
     }
@@ -73,7 +73,7 @@ pub fn count_use(table: &Table<'_>, space: Space) {
 /// Whether the session asks for loans.
 #[must_use]
 pub fn is_borrowing() -> bool {
-    with(|s| s.wishes.is_borrowing())
+    with(|s| s.loan_policy.is_borrowing())
 }
 
 /// Whether the session's member has borrowed a table or sequence for it.
@@ -97,7 +97,7 @@ pub fn end() {
     }
     // If the queue is full, the next call tries again.
     if !is_borrowing() || send(0, Question::Return {}) {
-        with(|s| s.wishes = Default::default());
+        with(|s| s.loan_policy = Default::default());
     }
 }
 

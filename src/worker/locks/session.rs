@@ -18,8 +18,8 @@ use pgr_core::locks::ahead::Values;
 use pgr_core::locks::key::{Lock, Space};
 use pgr_core::locks::request::Question;
 use pgr_core::locks::table::{Released, Table};
+use pgr_core::session::loan_policy::LoanPolicy;
 use pgr_core::session::savepoints::{Place, Savepoints};
-use pgr_core::session::wishes::Wishes;
 use pgr_core::shmem::SlotNo;
 use pgr_core::shmem::imsg::message::ToCoordinator;
 use pgr_core::shmem::part::Part;
@@ -54,7 +54,7 @@ pub(super) struct Session {
     pub(super) released: Released,
     pub(super) transaction: Transaction,
     pub(super) prefetch: Prefetched,
-    pub(super) wishes: Wishes,
+    pub(super) loan_policy: LoanPolicy,
 }
 
 /// The locks and sequence values that the session has prefetched (`prefetch.rs`). The locks
@@ -221,7 +221,7 @@ thread_local! {
                 subtransaction: 0,
                 generation: 0,
             },
-            wishes: Wishes::new(),
+            loan_policy: LoanPolicy::new(),
         }))
     };
     /// Whether this process takes part; `None` until that is known.

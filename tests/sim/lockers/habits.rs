@@ -26,7 +26,7 @@ pub struct Habits {
     pub stock: u64,
     /// Transactions that ask for their locks ahead.
     pub guessing: u64,
-    /// Statements before which a session wishes for another loan.
+    /// Statements before which a session asks for another loan.
     pub borrowing: u64,
     /// Transactions that are prepared.
     pub preparing: u64,

@@ -8,7 +8,7 @@ use pgr_core::mode::Release;
 
 fn name(message: &Message) -> Option<&'static str> {
     Some(match message {
-        Message::Borrow { .. } => "wish",
+        Message::Borrow { .. } => "borrow",
         Message::Loan { loan } if !loan.listed.is_empty() => "loan with a list",
         Message::Loan { .. } => "loan",
         Message::Fetch { .. } => "fetch",

@@ -259,7 +259,7 @@ impl Session {
         {
             return;
         }
-        self.change_wishes(c);
+        self.change_loan_requests(c);
         if c.rng.per_mille(c.habits.drawing) {
             self.state = State::Value(c.check.highest(SEQUENCE), Some(Gid::ZERO));
             return;
@@ -284,9 +284,9 @@ impl Session {
         }
     }
 
-    /// Real sessions keep their wishes within a transaction. These keep them longer, so that loans
-    /// meet more of what can happen.
-    fn change_wishes(&self, c: &mut Context<'_>) {
+    /// Real sessions keep their loan requests within a transaction. These keep them longer, so that
+    /// loans meet more of what can happen.
+    fn change_loan_requests(&self, c: &mut Context<'_>) {
         if c.rng.per_mille(c.habits.borrowing) {
             let space = c.rng.pick(&[Space(20, 0), Space(20, 1), SEQUENCE]);
             let is_sequence = space == SEQUENCE;

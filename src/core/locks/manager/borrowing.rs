@@ -9,7 +9,7 @@ use crate::ids::MemberId;
 use crate::limits::READ_LEASE;
 use crate::locks::frame::Message;
 use crate::locks::key::Space;
-use crate::locks::loan::{Loan, Return, Wish};
+use crate::locks::loan::{Loan, LoanRequest, Return};
 use crate::locks::server::Server;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,8 +24,8 @@ const TICKS_MAX: u32 = 5;
 #[derive(Debug, Default)]
 pub(super) struct State {
     /// What the sessions want to borrow, by slot. The value says whether it is a sequence.
-    wishes: BTreeMap<u32, BTreeMap<Space, bool>>,
-    /// When the last wish was sent.
+    requests: BTreeMap<u32, BTreeMap<Space, bool>>,
+    /// When the last loan request was sent.
     asked: Duration,
     term: Option<Term>,
 }
@@ -48,21 +48,21 @@ impl State {
 
 impl<S: Server> Manager<S> {
     /// Notes that a session wants to borrow a table or sequence, from its next request on.
-    pub(super) fn wish_for(&mut self, slot: u32, space: Space, is_sequence: bool) {
+    pub(super) fn want_loan(&mut self, slot: u32, space: Space, is_sequence: bool) {
         if self.directory.mode().lends_tables() && space.is_relation() {
-            let wishes = self.borrowing.wishes.entry(slot).or_default();
-            wishes.insert(space, is_sequence);
+            let requests = self.borrowing.requests.entry(slot).or_default();
+            requests.insert(space, is_sequence);
         }
     }
 
     /// Notes that a session needs no more loans.
-    pub(super) fn end_wishes(&mut self, slot: u32) {
-        self.borrowing.wishes.remove(&slot);
+    pub(super) fn end_loan_requests(&mut self, slot: u32) {
+        self.borrowing.requests.remove(&slot);
         self.return_unwanted();
     }
 
     fn return_unwanted(&mut self) {
-        let is_wanted = |space| (self.borrowing.wishes.values()).any(|w| w.contains_key(&space));
+        let is_wanted = |space| (self.borrowing.requests.values()).any(|w| w.contains_key(&space));
         if !(self.server).with_table(|table| table.loans().borrowed().any(is_wanted)) {
             self.return_loans();
         }
@@ -89,26 +89,33 @@ impl<S: Server> Manager<S> {
     }
 
     /// Called after a request of a session has gone to a home. A loan then comes with the answer.
-    pub(super) fn send_wishes(&mut self, slot: u32) {
-        let Some(spaces) = self.borrowing.wishes.get(&slot) else {
+    pub(super) fn send_loan_requests(&mut self, slot: u32) {
+        let Some(spaces) = self.borrowing.requests.get(&slot) else {
             return;
         };
-        let mut wishes = BTreeMap::<MemberId, Wish>::new();
+        let mut requests = BTreeMap::<MemberId, LoanRequest>::new();
         for (space, is_sequence) in spaces {
-            let wish = wishes.entry(self.directory.home(*space).member);
-            match (wish.or_default(), is_sequence) {
-                (wish, true) => wish.sequences.push(*space),
-                (wish, false) => wish.tables.push(*space),
+            let request = requests.entry(self.directory.home(*space).member);
+            match (request.or_default(), is_sequence) {
+                (request, true) => request.sequences.push(*space),
+                (request, false) => request.tables.push(*space),
             }
         }
         let last_set = self.server.with_table(|table| {
-            wishes.retain(|_, wish| !wish.spaces().all(|space| table.loans().is_borrowed(space)));
+            requests.retain(|_, request| {
+                !request
+                    .spaces()
+                    .all(|space| table.loans().is_borrowed(space))
+            });
             table.head.stocks.last_set()
         });
         self.borrowing.asked = self.server.now();
-        for (home, wish) in wishes {
-            let wish = Wish { last_set, ..wish };
-            self.send(home, Message::Borrow { slot, wish });
+        for (home, request) in requests {
+            let request = LoanRequest {
+                last_set,
+                ..request
+            };
+            self.send(home, Message::Borrow { slot, request });
         }
     }
 
@@ -140,7 +147,7 @@ impl<S: Server> Manager<S> {
     /// Handles a home at which requests wait for a loan.
     pub(super) fn recalled(&mut self, home: MemberId) {
         let waits = |slot: &u32| self.pending.contains_key(slot) || self.prefetch.is_open(*slot);
-        let is_in_use = !self.borrowing.wishes.keys().all(waits);
+        let is_in_use = !self.borrowing.requests.keys().all(waits);
         let now = self.server.now();
         match &mut self.borrowing.term {
             Some(term) if is_in_use && now < term.young_until && term.extensions < TRIPS_MIN => {

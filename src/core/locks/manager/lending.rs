@@ -1,8 +1,8 @@
 //! This member as a home that lends its tables and sequences (`loan.rs`).
 //!
-//! A wish for a loan follows an ordinary request, and is looked at once: when that request has been
-//! answered or queued. If the loan can't be made then, the session's next request brings the wish
-//! again. All requests that a loan has kept back are answered before the next loan is made.
+//! A loan request follows an ordinary request, and is looked at once: when that request has been
+//! answered or queued. If the loan can't be made then, the session's next request brings the loan
+//! request again. All requests that a loan has kept back are answered before the next loan is made.
 
 use super::Manager;
 use crate::ids::MemberId;
@@ -10,17 +10,17 @@ use crate::limits::{FILTER_WORDS_MAX, LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE
 use crate::locks::filter::{self, Filter};
 use crate::locks::frame::Message;
 use crate::locks::key::{Held, Key, Owner, Space};
-use crate::locks::loan::{Loan, Return, Wish};
+use crate::locks::loan::{Loan, LoanRequest, Return};
 use crate::locks::server::Server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The longest turn of the home's own sessions, however long a loan has delayed them.
 const OWN_TURN_MAX: Duration = Duration::from_millis(500);
-/// A filter takes time to make and to send. So a table gets one only after one wish for every so
-/// many of its keys, and a session with few rows ends before that.
-const KEYS_PER_WISH: usize = 64 << 10;
-/// The count of wishes for a table begins anew after this many ticks without a wish.
+/// A filter takes time to make and to send. So a table gets one only after one loan request for
+/// every so many of its keys, and a session with few rows ends before that.
+const KEYS_PER_LOAN_REQUEST: usize = 64 << 10;
+/// The count of loan requests for a table begins anew after this many ticks without a loan request.
 const CROWDED_TICKS: u32 = 20;
 
 /// A table or sequence that is lent.
@@ -44,8 +44,8 @@ impl Lent {
 /// A table with too many keys for a list.
 #[derive(Debug)]
 struct Crowded {
-    /// The wishes that are still to be turned down.
-    wishes: usize,
+    /// The loan requests that are still to be turned down.
+    requests: usize,
     /// Ticks since the last one.
     ticks: u32,
 }
@@ -55,7 +55,7 @@ struct Asked {
     /// Version of the directory for which it was made.
     version: u64,
     since: Duration,
-    wish: Wish,
+    request: LoanRequest,
 }
 
 #[derive(Debug, Default)]
@@ -106,12 +106,12 @@ impl State {
 }
 
 impl<S: Server> Manager<S> {
-    pub(super) fn asked_for_loan(&mut self, owner: Owner, version: u64, wish: Wish) {
+    pub(super) fn asked_for_loan(&mut self, owner: Owner, version: u64, request: LoanRequest) {
         let since = self.server.now();
         let asked = Asked {
             version,
             since,
-            wish,
+            request,
         };
         self.lending.asked.insert(owner, asked);
     }
@@ -155,12 +155,12 @@ impl<S: Server> Manager<S> {
         let is_here = |space: &Space| {
             space.is_relation() && self.is_current(*space, asked.version) && self.is_served(*space)
         };
-        asked.wish.tables.retain(is_here);
-        asked.wish.sequences.retain(is_here);
+        asked.request.tables.retain(is_here);
+        asked.request.sequences.retain(is_here);
         // A request for the spaces of two borrowers would otherwise never find both of them back.
         let of_others = self.deferred_keys().filter(|(other, _)| *other != member);
         let awaited = BTreeSet::from_iter(of_others.map(|(_, key)| key.space));
-        let (now, wish, lending) = (self.server.now(), asked.wish, &mut self.lending);
+        let (now, request, lending) = (self.server.now(), asked.request, &mut self.lending);
         lending.own_turns.retain(|_, until| now < *until);
         // All or nothing. Two borrowers with a part each would exchange the parts for every row.
         let is_taken = |space| {
@@ -168,24 +168,24 @@ impl<S: Server> Manager<S> {
                 || awaited.contains(&space)
                 || member != self.me && lending.own_turns.contains_key(&space)
         };
-        if wish.spaces().any(is_taken) {
+        if request.spaces().any(is_taken) {
             return;
         }
         lending.last_turns.insert(member, now);
         if member == self.me {
             // Its sessions need no loan, only as much time without one as they have waited.
             let until = now + now.saturating_sub(asked.since).min(OWN_TURN_MAX);
-            (lending.own_turns).extend(wish.spaces().map(|space| (space, until)));
+            (lending.own_turns).extend(request.spaces().map(|space| (space, until)));
             return;
         }
         let mut loan = Loan {
-            last_set: wish.last_set,
+            last_set: request.last_set,
             ..Loan::default()
         };
-        for table in wish.tables {
+        for table in request.tables {
             self.lend_table(member, table, &mut loan);
         }
-        for sequence in wish.sequences {
+        for sequence in request.sequences {
             self.lend_values(member, sequence, &mut loan);
         }
         if !loan.tables.is_empty() || !loan.values.is_empty() {
@@ -202,8 +202,8 @@ impl<S: Server> Manager<S> {
             return;
         }
         match self.lending.crowded.get_mut(&space) {
-            Some(crowded) if crowded.wishes > 0 => {
-                (crowded.wishes, crowded.ticks) = (crowded.wishes - 1, 0);
+            Some(crowded) if crowded.requests > 0 => {
+                (crowded.requests, crowded.ticks) = (crowded.requests - 1, 0);
             }
             Some(_) => {
                 self.lending.crowded.remove(&space);
@@ -253,10 +253,10 @@ impl<S: Server> Manager<S> {
             };
             self.lending.lent.insert(space, lent);
         } else if listed.len() > room {
-            let wishes = self.keys_to_learn(space, borrower) / KEYS_PER_WISH;
+            let requests = self.keys_to_learn(space, borrower) / KEYS_PER_LOAN_REQUEST;
             self.lending
                 .crowded
-                .insert(space, Crowded { wishes, ticks: 0 });
+                .insert(space, Crowded { requests, ticks: 0 });
         } else {
             self.lending.refused.insert(space);
         }

@@ -147,7 +147,7 @@ impl<S: Server> Manager<S> {
             };
             self.send(home, message);
         }
-        self.send_wishes(ticket.slot);
+        self.send_loan_requests(ticket.slot);
         if let Some(space) = fetches {
             self.fetch(space);
         }

@@ -75,9 +75,9 @@ impl<S: Server> Manager<S> {
                 self.send(home, Message::PutBack { values });
             }
             Question::Borrow { space, is_sequence } => {
-                self.wish_for(ticket.slot, space, is_sequence)
+                self.want_loan(ticket.slot, space, is_sequence)
             }
-            Question::Return {} => self.end_wishes(ticket.slot),
+            Question::Return {} => self.end_loan_requests(ticket.slot),
             // The loan has come since the session looked for a value.
             Question::Next { space, .. } if self.may_take_value(space) => {
                 self.answer(ticket, Answer::Again {})
@@ -218,7 +218,7 @@ impl<S: Server> Manager<S> {
         let home = self.directory.home(space).member;
         self.send(home, message);
         if space.is_relation() {
-            self.send_wishes(ticket.slot);
+            self.send_loan_requests(ticket.slot);
         }
         if fetches {
             self.fetch(space);

@@ -20,7 +20,7 @@ pub type Lendable = (Space, bool);
 
 /// The round trips that a session has taken for one request of its client, in one transaction.
 #[derive(Default, Debug)]
-pub struct Wishes {
+pub struct LoanPolicy {
     trips: u32,
     large_trips: u32,
     /// What they were for.
@@ -29,11 +29,11 @@ pub struct Wishes {
     untold: Vec<Lendable>,
 }
 
-impl Wishes {
+impl LoanPolicy {
     /// No round trip so far.
     #[must_use]
-    pub const fn new() -> Wishes {
-        Wishes {
+    pub const fn new() -> LoanPolicy {
+        LoanPolicy {
             trips: 0,
             large_trips: 0,
             used: BTreeSet::new(),
@@ -118,8 +118,8 @@ mod tests {
 
     #[test]
     fn the_third_trip_names_all_so_far_and_later_ones_name_what_is_new() {
-        let mut wishes = Wishes::new();
-        let mut trip = |space| wishes.before_trip(1, [space].into_iter());
+        let mut loan_policy = LoanPolicy::new();
+        let mut trip = |space| loan_policy.before_trip(1, [space].into_iter());
         assert_eq!(trip(SEQUENCE), []);
         assert_eq!(trip(TABLE), []);
         assert_eq!(trip(SEQUENCE), [SEQUENCE, TABLE]);
@@ -129,22 +129,28 @@ mod tests {
 
     #[test]
     fn many_are_named_over_several_trips_and_the_newest_first() {
-        let mut wishes = Wishes::new();
+        let mut loan_policy = LoanPolicy::new();
         let all = Vec::from_iter((0..8).map(|n| (Space(20_000 + n, 0), false)));
-        let mut trip = || wishes.before_trip(8, all.iter().copied());
+        let mut trip = || loan_policy.before_trip(8, all.iter().copied());
         assert_eq!([trip(), trip()], [[], []]);
         assert_eq!((trip(), trip()), (all[2..].to_vec(), all[..2].to_vec()));
     }
 
     #[test]
     fn catalogs_and_very_large_requests_do_not_count_and_large_ones_count_less() {
-        let mut wishes = Wishes::new();
+        let mut loan_policy = LoanPolicy::new();
         for _ in 1..FIRST_LARGE_TRIP {
-            assert_eq!(wishes.before_trip(VERY_MANY_KEYS, [TABLE].into_iter()), []);
-            assert_eq!(wishes.before_trip(1, [CATALOG].into_iter()), []);
-            assert_eq!(wishes.before_trip(MANY_KEYS, [TABLE].into_iter()), []);
+            assert_eq!(
+                loan_policy.before_trip(VERY_MANY_KEYS, [TABLE].into_iter()),
+                []
+            );
+            assert_eq!(loan_policy.before_trip(1, [CATALOG].into_iter()), []);
+            assert_eq!(loan_policy.before_trip(MANY_KEYS, [TABLE].into_iter()), []);
         }
-        assert!(!wishes.is_borrowing());
-        assert_eq!(wishes.before_trip(MANY_KEYS, [TABLE].into_iter()), [TABLE]);
+        assert!(!loan_policy.is_borrowing());
+        assert_eq!(
+            loan_policy.before_trip(MANY_KEYS, [TABLE].into_iter()),
+            [TABLE]
+        );
     }
 }
