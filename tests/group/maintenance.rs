@@ -79,7 +79,6 @@ fn a_lock_of_maintenance_in_a_function_is_judged_too() {
 
 #[test]
 fn vacuum_marks_what_was_committed_just_before() {
-    support::share_group();
     let mut options = options(2);
     options.configuration.push_str("wal_writer_delay = 10s\n");
     let group = group_with("maintenance-vacuum", options, TABLES);

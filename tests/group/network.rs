@@ -21,6 +21,7 @@ fn a_member_cut_off_refuses_writes_and_catches_up_when_the_cut_heals() {
         group.wait_in_step(TIMEOUT).expect("in step");
         let server = group.member(victim).expect("member");
         let mut before = group.client(victim);
+        group.allow_lost_locks();
         network::cut(&group, server).unwrap_or_else(|e| panic!("{e}"));
         wait_for(TIMEOUT, || {
             (group.state(victim).state == "no_quorum").then_some(())

@@ -222,7 +222,6 @@ fn what_is_not_covered_is_refused_and_the_rest_works() {
 
 #[test]
 fn a_row_beyond_the_pool_fails_alone() {
-    support::share_group();
     let mut options = support::options(2);
     options
         .configuration

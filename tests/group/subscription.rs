@@ -284,6 +284,7 @@ fn a_member_that_is_cut_off_lets_go_of_the_publisher() {
         let runner = fed.runner();
         let server = fed.group.member(runner).expect("member");
         fed.await_progress(server);
+        fed.group.allow_lost_locks();
         network::cut(&fed.group, server).unwrap_or_else(|e| panic!("{e}"));
         for other in fed.others(runner) {
             fed.await_progress(other);

@@ -124,7 +124,6 @@ const REFUSED: &[&str] = &[
 
 #[test]
 fn schema_changes_are_not_prepared() {
-    support::share_group();
     let group = group("prepare-refused", 2, TABLES);
     let mut client = group.client(1);
     let numbers = "SELECT last_value FROM numbers";

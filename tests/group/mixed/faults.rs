@@ -83,6 +83,7 @@ fn lose_witness(group: &TestGroup, _: &mut Rng, goes_on: GoesOn<'_>) {
 
 fn cut(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>) {
     let (server, others) = choose(group, rng, 1);
+    group.allow_lost_locks();
     network::cut(group, server).expect("a cut");
     goes_on(&others);
     network::heal(server).expect("its end");

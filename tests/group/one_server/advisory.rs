@@ -81,6 +81,7 @@ fn a_holder_that_is_cut_off_has_ended_when_another_gets_the_lock() {
         );
         let pid = number(&mut first, "SELECT pg_backend_pid()");
         let waiting = Waiting::begin(&group, group.client(other), "SELECT pg_advisory_lock(1)");
+        group.allow_lost_locks();
         network::cut(&group, server).unwrap_or_else(|e| panic!("{e}"));
         let mut second = waiting.ends_with("00000");
         let lives = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}");
