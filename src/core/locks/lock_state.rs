@@ -332,11 +332,12 @@ impl BackendLockState {
         }
         let word = |table: u32| u64::from(transaction) << 32 | u64::from(table);
         let new = word(lock.key.id as u32);
-        let old = self.awaited.swap(new, SeqCst);
-        if old != new && old >> 32 == new >> 32 {
-            self.awaited
-                .store(word(BackendLockState::SEVERAL_TABLES), SeqCst);
-        }
+        self.awaited.update(SeqCst, SeqCst, |old| {
+            match old != new && old >> 32 == new >> 32 {
+                true => word(BackendLockState::SEVERAL_TABLES),
+                false => new,
+            }
+        });
     }
 
     /// The OID of the table for which this local transaction is awaited.

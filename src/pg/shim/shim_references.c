@@ -88,11 +88,14 @@ position_of(const PgrReference *key, AttrNumber column)
 static Oid
 index_for(Relation table, const PgrReference *key)
 {
+	Oid			found = InvalidOid;
+
 	foreach_oid(index, RelationGetIndexList(table))
 	{
 		HeapTuple	row = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index));
 		Form_pg_index form;
 		bool		fits;
+		bool		is_key;
 
 		if (!HeapTupleIsValid(row))
 			continue;
@@ -101,14 +104,22 @@ index_for(Relation table, const PgrReference *key)
 			heap_attisnull(row, Anum_pg_index_indpred, NULL);
 		for (int i = 0; fits && i < key->ncolumns; i++)
 			fits = position_of(key, form->indkey.values[i]) >= 0;
+		is_key = form->indisunique && form->indimmediate && form->indnkeyatts == key->ncolumns;
 		ReleaseSysCache(row);
-		if (fits && get_rel_relam(index) == BTREE_AM_OID)
+		if (!fits || get_rel_relam(index) != BTREE_AM_OID)
+			continue;
+		if (is_key)
 			return index;
+		if (!OidIsValid(found))
+			found = index;
 	}
-	return InvalidOid;
+	return found;
 }
 
-/* A B-tree of the other table that begins with the key's columns, in any order. */
+/*
+ * A B-tree of the other table that begins with the key's columns, in any order.
+ * One that makes them unique is preferred, because only it proves a duplicate.
+ */
 int
 pgr_shim_index_for(Relation table, const PgrReference *key, Oid *out, ErrorData **edata)
 {

@@ -475,7 +475,8 @@ fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
 #[test]
 fn a_duplicate_before_a_busy_row_fails_without_a_wait() {
     support::share_group();
-    let init = "CREATE TABLE k (id int4 PRIMARY KEY, code int4 UNIQUE NULLS NOT DISTINCT);
+    let init = "CREATE TABLE k (id int4 PRIMARY KEY, code int4);
+        CREATE INDEX ON k (code, id); ALTER TABLE k ADD UNIQUE NULLS NOT DISTINCT (code);
         INSERT INTO k SELECT g, g FROM generate_series(1, 6) g";
     let group = with_home("early-duplicate", init);
     let mut holder = session(&group, 1, "BEGIN; SELECT FROM k WHERE id = 6 FOR UPDATE");
