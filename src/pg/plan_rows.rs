@@ -69,6 +69,13 @@ impl Plan {
         Ok((!calls.is_opaque).then(|| unsafe { list::texts(calls.symbols) }))
     }
 
+    /// The table of a plan that is expected to change one row, and has no other node that locks.
+    #[must_use]
+    pub fn table_of_one_row(self) -> Option<u32> {
+        // SAFETY: a live node.
+        Some(unsafe { sys::pgr_shim_table_of_one_row(self.root) }).filter(|oid| *oid != 0)
+    }
+
     /// The nodes whose locks are worth a guess. A node comes after those that give it rows.
     pub fn locking_nodes(self) -> Result<Vec<Node>> {
         // SAFETY: a live node.

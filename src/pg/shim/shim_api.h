@@ -734,6 +734,7 @@ extern int	pgr_shim_is_inert_index(Relation index, bool *out, ErrorData **edata)
 extern int	pgr_shim_on_query_end(EState *estate, MemoryContextCallbackFunction function,
 								  ErrorData **edata);
 extern int	pgr_shim_volatile_calls(PlannedStmt *statement, PgrCalls *out, ErrorData **edata);
+extern Oid	pgr_shim_table_of_one_row(PlanState *root);
 extern int	pgr_shim_locking_nodes(PlanState *root, List **out, ErrorData **edata);
 extern int	pgr_shim_runs_user_code(const PgrNode *node, bool *out, ErrorData **edata);
 extern int64 pgr_shim_rows_needed(const PgrNode *node);

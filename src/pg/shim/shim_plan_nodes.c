@@ -511,6 +511,22 @@ pgr_shim_locking_nodes(PlanState *root, List **out, ErrorData **edata)
 	PGR_GUARD(edata, *out = locking_nodes(root));
 }
 
+/*
+ * The table of a query that is expected to change one row, and has no other node
+ * that locks rows; else InvalidOid.  Raises nothing.
+ */
+Oid
+pgr_shim_table_of_one_row(PlanState *root)
+{
+	PlannedStmt *planned = root->state->es_plannedstmt;
+	ModifyTableState *state = (ModifyTableState *) root;
+
+	if (!IsA(root, ModifyTableState) || state->mt_nrels != 1 || outerPlan(root->plan)->plan_rows > 1 ||
+		planned->hasModifyingCTE || planned->rowMarks != NIL)
+		return InvalidOid;
+	return RelationGetRelid(state->resultRelInfo->ri_RelationDesc);
+}
+
 /* How many more rows the LIMIT of a node takes; -1 if it has none.  Raises nothing. */
 int64
 pgr_shim_rows_needed(const PgrNode *node)

@@ -24,9 +24,11 @@ use crate::pg::guard::Result;
 use crate::pg::plan_rows::{self, Plan, Query};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guess, sequence as pg_sequence, shmem, sys, transaction};
+use crate::process::membership;
 use forecast::Forecast;
 use node::NodeGuess;
 use pgr_core::locks::ahead::{Ahead, PREFETCH_MAX};
+use pgr_core::locks::key::Space;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
@@ -134,6 +136,12 @@ pub fn subtransaction_aborted(ended: u32) {
     });
 }
 
+/// Whether a guess would only cost time, as for each statement of a batch or a loop.
+fn is_one_borrowed_row(plan: Plan) -> bool {
+    let is_borrowed = |table| loans::has(Space(table, membership::number()));
+    plan.table_of_one_row().is_some_and(is_borrowed)
+}
+
 /// Runs `body` on the nodes of the innermost statement, if that is a query.
 fn with_nodes<T: Default>(body: impl FnOnce(&mut [NodeGuess]) -> Result<T>) -> Result<T> {
     let Some(statement) = innermost() else {
@@ -144,6 +152,7 @@ fn with_nodes<T: Default>(body: impl FnOnce(&mut [NodeGuess]) -> Result<T>) -> R
     };
     let nodes = match nodes {
         Some(nodes) => nodes,
+        None if is_one_borrowed_row(*plan) => nodes.insert(Vec::new()),
         None => {
             let found = plan.locking_nodes()?.into_iter();
             nodes.insert(found.map(|node| NodeGuess::new(*plan, node)).collect())
