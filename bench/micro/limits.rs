@@ -10,7 +10,7 @@ mod memory_group;
 mod server;
 
 use memory_group::MemoryGroup;
-use pgr_core::certifier::pins::Step;
+use pgr_core::certifier::pins::PinStep;
 use pgr_core::coordinator::GroupParameters;
 use pgr_core::group_state::GroupState;
 use pgr_core::limits::{
@@ -43,7 +43,7 @@ impl Bench {
         count: usize,
         keys: usize,
         bytes: usize,
-        step: impl Fn(usize) -> Option<Step>,
+        step: impl Fn(usize) -> Option<PinStep>,
     ) {
         for nth in 0..count {
             let first = self.next_key;
@@ -79,9 +79,9 @@ impl Bench {
     }
 }
 
-fn prepare(nth: usize) -> Option<Step> {
+fn prepare(nth: usize) -> Option<PinStep> {
     let name = nth.to_string().into_bytes();
-    Some(Step::Prepare {
+    Some(PinStep::Prepare {
         name,
         owner: Vec::new(),
         limit: u32::MAX,

@@ -10,7 +10,7 @@ use pgr_core::locks::key::Mode;
 use pgr_core::session::wait_rule::{self, Action};
 use pgr_core::shmem::blockers::Blocker as Kind;
 use pgr_core::shmem::layout::{phase, role};
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::{ProcSlot, SlotNo, clock};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
@@ -194,7 +194,10 @@ fn is_leaving(who: Local, tag: &sys::LOCKTAG, mode: i32) -> bool {
         sys::LOCKTAG_RELATION => is_concurrent && Mode::of_lock(mode).is_weak(),
         _ => false,
     };
-    let is_ours = matches!(slot.part(), Some(Part::MaintenanceWorker | Part::Builder));
+    let is_ours = matches!(
+        slot.part(),
+        Some(ProcessKind::MaintenanceWorker | ProcessKind::Builder)
+    );
     if is_ours && !is_brief {
         victim::cancel(who);
     }
@@ -204,10 +207,10 @@ fn is_leaving(who: Local, tag: &sys::LOCKTAG, mode: i32) -> bool {
 /// How a process counts in `pg_stat_replication_blockers`. Those of Postgres-R don't.
 fn kind_of(slot: &ProcSlot) -> Option<Kind> {
     match slot.part()? {
-        Part::Session if slot.upkeep().is_some() => Some(Kind::Maintenance),
-        Part::Session | Part::Parallel => Some(Kind::Session),
-        Part::Autovacuum => Some(Kind::Autovacuum),
-        Part::MaintenanceWorker | Part::Builder | Part::Keeper => None,
+        ProcessKind::Session if slot.upkeep().is_some() => Some(Kind::Maintenance),
+        ProcessKind::Session | ProcessKind::Parallel => Some(Kind::Session),
+        ProcessKind::Autovacuum => Some(Kind::Autovacuum),
+        ProcessKind::MaintenanceWorker | ProcessKind::Builder | ProcessKind::Keeper => None,
     }
 }
 

@@ -17,12 +17,12 @@ thread_local! {
     static LAST: Cell<Option<Commit>> = const { Cell::new(None) };
     /// The first one of a batch that is committed together; `None` outside of a batch.
     static FIRST: Cell<Option<Commit>> = const { Cell::new(None) };
-    static STAGE: Cell<Stage> = const { Cell::new(Stage::Placed) };
+    static STAGE: Cell<ApplyStage> = const { Cell::new(ApplyStage::Placed) };
 }
 
 /// Whether the current transaction may wait for a lock of another one.
 #[derive(Clone, Copy)]
-pub enum Stage {
+pub enum ApplyStage {
     /// It has its place in the order.
     Placed,
     /// It has none, and does not wait.
@@ -87,7 +87,7 @@ pub fn set_relation(relation: u32) {
     }
 }
 
-pub fn set_stage(stage: Stage) {
+pub fn set_stage(stage: ApplyStage) {
     STAGE.set(stage);
 }
 
@@ -95,9 +95,9 @@ pub fn set_stage(stage: Stage) {
 /// another one.
 pub fn check_may_wait() -> Result<()> {
     match STAGE.get() {
-        Stage::Placed => Ok(()),
-        Stage::Waits if mailbox::is_empty() => Ok(()),
-        Stage::StreamingState | Stage::Waits => Err(gives_way()),
+        ApplyStage::Placed => Ok(()),
+        ApplyStage::Waits if mailbox::is_empty() => Ok(()),
+        ApplyStage::StreamingState | ApplyStage::Waits => Err(gives_way()),
     }
 }
 
@@ -118,5 +118,5 @@ pub fn is_giving_way(error: &PgError) -> bool {
 
 /// Whether the current transaction has its place in the order.
 pub fn is_placed() -> bool {
-    matches!(STAGE.get(), Stage::Placed)
+    matches!(STAGE.get(), ApplyStage::Placed)
 }

@@ -9,7 +9,7 @@ use crate::member::databases::{Change, Message, UNDER_WAY, check_disks, close, l
 use crate::member::index_builder;
 use crate::member::remote_catalogs::POWERLESS_ROLE;
 use crate::member::template_copier::{self, Progress};
-use crate::pg::databases::{self as pg, Plan};
+use crate::pg::databases::{self as pg, DatabasePlan};
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::sequence::with_ranges;
@@ -20,7 +20,7 @@ use crate::worker::inquiry;
 use pgr_core::changeset::header::Header;
 use pgr_core::codec::Codec;
 use pgr_core::ids::Oid;
-use pgr_core::shmem::template_copies::Target;
+use pgr_core::shmem::template_copies::CopyTarget;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering;
 
@@ -60,8 +60,8 @@ fn objection(error: PgError) -> (String, String) {
     (error.sqlstate(), error.message())
 }
 
-fn target(database: u32, template: u32, statement: &[u8]) -> Result<Target> {
-    Ok(Target {
+fn target(database: u32, template: u32, statement: &[u8]) -> Result<CopyTarget> {
+    Ok(CopyTarget {
         database,
         template,
         tablespace: pg::named_tablespace(&c_string(statement)?)?.unwrap_or(0),
@@ -70,7 +70,7 @@ fn target(database: u32, template: u32, statement: &[u8]) -> Result<Target> {
 
 /// Begins a copy, unless there is one. Returns why it is not complete. `session` has asked for it,
 /// and is a process of this server.
-fn copy(target: Target, session: Option<i32>) -> Result<Option<(String, String)>> {
+fn copy(target: CopyTarget, session: Option<i32>) -> Result<Option<(String, String)>> {
     if template_copier::progress(target.database).is_none() {
         // The checks of the session find out what has become of these databases.
         let (Some(name), None) = (pg::name(target.template)?, pg::name(target.database)?) else {
@@ -162,7 +162,7 @@ fn check(message: &Message) -> Result<()> {
             kind = "source database";
             pg::check_create(
                 &c_string(statement)?,
-                Plan {
+                DatabasePlan {
                     database: 0,
                     template_id: used,
                     owner: role(owner)?,
@@ -204,7 +204,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             check_oid(database)?;
             make_room(&c_string(name)?)?;
             close_template(template, session)?;
-            let plan = Plan {
+            let plan = DatabasePlan {
                 database,
                 template_id: template,
                 owner: role(owner)?,

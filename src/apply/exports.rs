@@ -9,7 +9,7 @@ use crate::process::wait::{self, Topic};
 use pgr_core::changeset::header::Header;
 use pgr_core::codec::Codec;
 use pgr_core::ids::Gid;
-use pgr_core::shmem::exports::{Export, Message, Source};
+use pgr_core::shmem::exports::{Export, Message, SourceTransaction};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub(super) fn handle(content: &[u8], header: &Header, gid: Gid) -> Result<()> {
 }
 
 /// Has a keeper take its snapshot. Returns false if none did in time.
-fn keep(id: u64, source: Source, header: &Header, gid: Gid) -> Result<bool> {
+fn keep(id: u64, source: SourceTransaction, header: &Header, gid: Gid) -> Result<bool> {
     let exports = &shmem::chores().exports;
     // An earlier attempt at this GID may have started one.
     if let Some(export) = exports.find(id) {

@@ -7,7 +7,7 @@ use super::tables::{Computations, Index, Table};
 use crate::pg::guard::Result;
 use crate::pg::guc;
 use crate::pg::heap::{Indexes, PerRow, Slot};
-use crate::pg::index::{Computed, Target, UniqueCheck};
+use crate::pg::index::{Computed, TargetIndex, UniqueCheck};
 use crate::pg::relation;
 use crate::pg::tuple::check;
 use pgr_core::changeset::entry::IndexEntries;
@@ -94,7 +94,7 @@ fn insert(
         (true, true) => UniqueCheck::Now,
         (true, false) => UniqueCheck::Later,
     };
-    let target = Target {
+    let target = TargetIndex {
         heap: table.handle,
         index: index.handle,
         info: index.info,

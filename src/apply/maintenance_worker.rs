@@ -15,7 +15,7 @@ use crate::worker::locks::{ask, session};
 use pgr_core::ids::Gid;
 use pgr_core::locks::job::{Failure, Job, VacuumOptions, Work};
 use pgr_core::locks::job_slots::{JobSlot, MaintenanceWorker};
-use pgr_core::shmem::part::{Part, Upkeep};
+use pgr_core::shmem::part::{ProcessKind, Upkeep};
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub fn main() -> Result<()> {
         return Ok(());
     };
     transaction::before_exit(ended)?;
-    enter(databases::oid(database), Part::MaintenanceWorker)?;
+    enter(databases::oid(database), ProcessKind::MaintenanceWorker)?;
     // An error that ends the process lies in this memory when it is reported.
     let memory = ManuallyDrop::new(heap::Context::scratch(c"pgr maintenance")?);
     while let Some((job, after)) = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)
@@ -73,7 +73,7 @@ pub fn main() -> Result<()> {
 }
 
 /// Connects a process that maintains this member's own files.
-pub(super) fn enter(database: u32, part: Part) -> Result<()> {
+pub(super) fn enter(database: u32, part: ProcessKind) -> Result<()> {
     rebuild::connect(database)?;
     scope::replace(Scope::Local);
     session::take_part_as(part);

@@ -20,7 +20,7 @@ use pgr_core::ids::Gid;
 use pgr_core::locks::job::Work;
 use pgr_core::shmem::answers::Subject;
 use pgr_core::shmem::databases::Chore;
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::mem::ManuallyDrop;
@@ -167,7 +167,7 @@ pub fn main() -> Result<()> {
         index_builder::leave();
         return index_builder::go_on();
     };
-    maintenance_worker::enter(database, Part::Builder)?;
+    maintenance_worker::enter(database, ProcessKind::Builder)?;
     let chores = &shmem::applied().databases;
     if chores.take(database, Chore::Copied) {
         rebuild::build_again()?;

@@ -9,7 +9,7 @@
 use super::set_aside::{self, Failed};
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context, PerRow, Slot};
-use crate::pg::index::{Computed, SortEntry, Target};
+use crate::pg::index::{Computed, SortEntry, TargetIndex};
 use crate::pg::relation;
 
 /// With so many bytes of entries, all of them are inserted.
@@ -19,7 +19,7 @@ const LISTS_MAX: usize = 256;
 
 /// The waiting entries of one helper. Their indexes must stay open.
 pub struct SortedEntries {
-    lists: Vec<(Target, PerRow<SortEntry>)>,
+    lists: Vec<(TargetIndex, PerRow<SortEntry>)>,
     memory: Context,
     bytes: usize,
 }
@@ -37,11 +37,11 @@ impl SortedEntries {
     /// Forms the entries of these rows, and keeps them.
     pub fn add(
         &mut self,
-        target: Target,
+        target: TargetIndex,
         rows: &[Slot],
         computed: Option<&[Computed<'_>]>,
     ) -> Result<()> {
-        let is_same = |t: &Target| (t.index, t.unchanged) == (target.index, target.unchanged);
+        let is_same = |t: &TargetIndex| (t.index, t.unchanged) == (target.index, target.unchanged);
         let at = self.lists.iter().rposition(|(t, _)| is_same(t));
         let at = at.unwrap_or_else(|| {
             self.lists.push((target, PerRow::new()));

@@ -19,7 +19,7 @@
 
 use super::applier::Applier;
 use super::changeset::{self, apply_entries, change_sequences, damaged, open_fragment};
-use super::current::{self, Stage, gives_way};
+use super::current::{self, ApplyStage, gives_way};
 use super::helper::Helper;
 use super::mailbox::{self, Request, next, send};
 use super::set_aside::{self, Failed};
@@ -78,10 +78,10 @@ impl Helper {
     pub(super) fn apply_stream(&mut self, first: u64, origin: MemberId) -> Result<()> {
         let mut turn = None;
         set_aside::take_failed();
-        current::set_stage(Stage::StreamingState);
+        current::set_stage(ApplyStage::StreamingState);
         slot().streams.store(1, Ordering::SeqCst);
         let done = self.try_stream(first, origin, &mut turn);
-        current::set_stage(Stage::Placed);
+        current::set_stage(ApplyStage::Placed);
         current::set(None);
         if let (Ok(true), Some(request)) = (&done, &turn) {
             slot().streams.store(0, Ordering::SeqCst);
@@ -182,7 +182,7 @@ impl Helper {
             return Ok(false);
         };
         // From here on the transaction has its place in the order, and higher GIDs give way to it.
-        current::set_stage(Stage::Placed);
+        current::set_stage(ApplyStage::Placed);
         current::apply(request);
         slot().gid.store(request.gid.0, Ordering::SeqCst);
         set_phase(Phase::Certified);
@@ -249,7 +249,7 @@ impl Fragment {
 
 /// Waits for the tables of a schema change.
 fn await_tables(needs: &Needs, origin: MemberId) -> Result<StreamLock> {
-    current::set_stage(Stage::Waits);
+    current::set_stage(ApplyStage::Waits);
     let done = needs.await_locks(|relation| {
         current::set(Some(Cause {
             gid: Gid::UNPLACED,
@@ -259,7 +259,7 @@ fn await_tables(needs: &Needs, origin: MemberId) -> Result<StreamLock> {
         }));
     });
     current::set(None);
-    current::set_stage(Stage::StreamingState);
+    current::set_stage(ApplyStage::StreamingState);
     done.map(|()| StreamLock::Locked)
 }
 

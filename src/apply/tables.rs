@@ -12,10 +12,10 @@ use crate::pg::heap::{self, Context, Slot, Snapshot};
 use crate::pg::index::{self, Computer, Info, RowValues};
 use crate::pg::owner::Owner;
 use crate::pg::relation::{self, Handle};
-use crate::pg::scan::{Finger, Search};
+use crate::pg::scan::{EqualityScan, Finger};
 use crate::pg::trigger::{self, Triggers};
 use crate::pg::{extensions, guc, shmem, sys};
-use pgr_core::row::computed::{Place, Shape};
+use pgr_core::row::computed::{Shape, ValuePositions};
 use pgr_core::row::layout::Attrs;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub struct Index {
     /// Whether uniqueness is checked at once, and not at the end of the transaction.
     pub immediate: bool,
     /// Where a row's computed entry in this index is. `None` without expressions and a predicate.
-    pub computed: Option<Place>,
+    pub computed: Option<ValuePositions>,
     /// Whether the index only summarizes blocks, as BRIN does.
     pub summarizing: bool,
     /// Whether it is a B-tree. Helpers insert into those with their own code.
@@ -121,7 +121,7 @@ pub struct Table {
     /// The indexes for reading ahead, once that was needed.
     trees: Option<Vec<Tree>>,
     finger: Option<Finger>,
-    search: Option<Search>,
+    search: Option<EqualityScan>,
     /// Number of the last transaction that locked the table.
     locked_in: u64,
 }
@@ -324,7 +324,7 @@ impl Tables {
                     return Err(internal("search in a table without an index for it"));
                 };
                 let (handle, index, nkeys) = (table.handle, finder.index, finder.columns.len());
-                let begin = || Search::begin(handle, index, nkeys, snapshot);
+                let begin = || EqualityScan::begin(handle, index, nkeys, snapshot);
                 none.insert(owner.within(|| context.within(begin))?)
             }
         };

@@ -15,7 +15,7 @@ use crate::pg::{backend, commit_gid, latch, shmem, sys, transaction};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{commit_order, failover, xact_log};
 use crate::worker::fresh;
-use pgr_core::certifier::pins::Step;
+use pgr_core::certifier::pins::PinStep;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::ids::Gid;
 use pgr_core::shmem::blockers::Blocker;
@@ -38,7 +38,7 @@ fn find(name: &CStr) -> Option<Prepared> {
 
 /// Whether a changeset prepares a transaction that this server has prepared already.
 pub(super) fn is_prepared(changeset: &Changeset<'_>) -> bool {
-    matches!(Step::of(changeset), Some(Step::Prepare { name, .. }) if c_string(&name).is_ok_and(|name| find(&name).is_some()))
+    matches!(PinStep::of(changeset), Some(PinStep::Prepare { name, .. }) if c_string(&name).is_ok_and(|name| find(&name).is_some()))
 }
 
 /// Called by PREPARE TRANSACTION. If the last entry is taken by a transaction of this server's own,
@@ -66,8 +66,8 @@ fn await_turn(gid: Gid) -> Result<()> {
 
 /// Ends the transaction in which a changeset was applied. Returns whether that has passed its turn.
 pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<bool> {
-    match Step::of(changeset) {
-        Some(Step::Prepare {
+    match PinStep::of(changeset) {
+        Some(PinStep::Prepare {
             name, owner, locks, ..
         }) => {
             await_turn(request.gid)?;
@@ -82,7 +82,7 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             latch::stop_point(c"replication-prepared");
             Ok(false)
         }
-        Some(Step::Decide {
+        Some(PinStep::Decide {
             name,
             commits: true,
         }) => {
@@ -102,7 +102,7 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             current::set(None);
             transaction::commit().map(|()| true)
         }
-        Some(Step::Decide {
+        Some(PinStep::Decide {
             name,
             commits: false,
         }) => {

@@ -10,7 +10,7 @@ use super::scope::{self, Scope};
 use super::server_objects;
 use super::transaction::KeyUse;
 use crate::pg::catalog::{self, Row};
-use crate::pg::group_locks::{self, Place};
+use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::Result;
 use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::relation::Handle;
@@ -49,7 +49,7 @@ pub(super) fn is_named_by_oid(catalog: u32, (spans, data): (&[Span], &[u8])) -> 
 }
 
 /// Whether another member could change this row, too.
-pub(super) fn is_shared(rel: Handle, relation: &Relation, place: Place) -> Result<bool> {
+pub(super) fn is_shared(rel: Handle, relation: &Relation, place: HeapRow) -> Result<bool> {
     let live = group_locks::live_row(rel, place, false)?;
     let Some(tuple) = live.filter(|tuple| !group_locks::is_own_row(*tuple)) else {
         return Ok(false);

@@ -7,7 +7,7 @@
 //! writer makes it alone.
 
 use super::evaluate::Evaluated;
-use super::relation::{Relation, Sorted, Source};
+use super::relation::{EntrySource, Relation, Sorted};
 use super::transaction::{self, KeyUse};
 use super::{serializable, table_lock};
 use crate::pg::guard::{Result, internal};
@@ -52,10 +52,10 @@ pub(super) fn add_index_keys(
     let comes = |sorted: &&Sorted| match (&sorted.source, changed) {
         // Columns that no key covers count too: an index scan filters by them without fetching the
         // row, so no read of that row is recorded.
-        (Source::Columns(_), Some(changed)) => {
+        (EntrySource::Columns(_), Some(changed)) => {
             (sorted.columns.iter()).any(|column| changed[usize::from(*column)])
         }
-        (Source::Computed { definition, .. }, Some(changed)) => {
+        (EntrySource::Computed { definition, .. }, Some(changed)) => {
             let mut columns = sorted.columns.iter();
             let definitions = relation.definitions.as_ref();
             columns.any(|column| changed[usize::from(*column)])
@@ -79,7 +79,7 @@ pub(super) fn add_index_keys(
     for sorted in relation.sorted.iter().filter(comes) {
         let mut namer = Namer::new(relation.oid, sorted, detail);
         match &sorted.source {
-            Source::Columns(columns) => {
+            EntrySource::Columns(columns) => {
                 let (spans, data) = values;
                 let values = columns.values(&relation.attrs, spans, data);
                 for (value, hash) in values.zip(columns.hashes()) {
@@ -88,7 +88,7 @@ pub(super) fn add_index_keys(
                     }
                 }
             }
-            Source::Computed {
+            EntrySource::Computed {
                 info,
                 definition,
                 columns,

@@ -15,7 +15,7 @@ use crate::pg::relation::{self as pg_relation, Handle, Tuple};
 use crate::pg::search::{self as pg_search, ScanKeys};
 use crate::pg::{backend, shmem, sys, transaction};
 use crate::process::membership;
-use crate::process::starting::{self, Stage};
+use crate::process::starting::{self, StartStage};
 use pgr_core::changeset::LockMode;
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::writeset::range::SEARCH;
@@ -24,7 +24,7 @@ use pgr_core::writeset::range::SEARCH;
 /// yet, so that predicate.c serves the transaction.
 pub fn begin(imported: bool) -> Result<bool> {
     // Read the stage first: the database is set before the stage ends.
-    if starting::stage() != Stage::None || !membership::is_member() {
+    if starting::stage() != StartStage::None || !membership::is_member() {
         return Ok(false);
     }
     if transaction::is_read_only() {

@@ -11,7 +11,7 @@ use crate::pg::{extensions, guess, local, rebuild, roles, search, sys, tuple};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::row::image::{self, Values};
 use pgr_core::row::layout::{Attr, Attrs, Span};
-use pgr_core::session::savepoints::Place;
+use pgr_core::session::savepoints::KeyStamp;
 use pgr_core::writeset::hash::{Digest, KeyHash, NULL_VALUE, VALUE_SEED, What};
 use pgr_core::writeset::range::Image;
 use std::cell::{Cell, RefCell};
@@ -90,17 +90,17 @@ pub struct Relation {
     /// keep new rows apart from old ones, so this member refuses writes to the table.
     pub aside: Option<Aside>,
     /// Place of the relation's own key in the writeset.
-    pub intent: Cell<Place>,
+    pub intent: Cell<KeyStamp>,
     /// Place of the key that says that index entries were added without naming them.
-    pub comer: Cell<Place>,
+    pub comer: Cell<KeyStamp>,
     /// Place of the key that says that index entries were added without naming their ranges.
-    pub unranged: Cell<Place>,
+    pub unranged: Cell<KeyStamp>,
     /// Place of the key that says that rows were locked.
-    pub row_intent: Cell<Place>,
+    pub row_intent: Cell<KeyStamp>,
     /// Place of the key that orders changes of rows without an identity after all earlier writes.
-    pub order: Cell<Place>,
+    pub order: Cell<KeyStamp>,
     valid: Cell<bool>,
-    /// Owns the memory of `Source::Computed`.
+    /// Owns the memory of `EntrySource::Computed`.
     _context: Option<Context>,
 }
 
@@ -128,7 +128,7 @@ pub struct Unique {
     /// Columns of the table (from 0) among the index keys. Expressions are not listed.
     pub columns: Vec<u16>,
     /// Where the values of an entry come from.
-    pub source: Source,
+    pub source: EntrySource,
 }
 
 /// An index that is searched by values of its leading columns, and by a range of the next column.
@@ -138,7 +138,7 @@ pub struct Sorted {
     /// Digest of the index's definition.
     pub digest: u64,
     /// The leading columns, up to the first one without a hash function.
-    pub source: Source,
+    pub source: EntrySource,
     /// All columns of the table (from 0) among the index keys, with or without a hash function.
     pub columns: Vec<u16>,
     /// For each leading column, the integers by which it is sorted, if it is.
@@ -149,7 +149,7 @@ pub struct Sorted {
 }
 
 /// Where the values of an index entry come from.
-pub enum Source {
+pub enum EntrySource {
     /// The values are columns of the row.
     Columns(Columns),
     /// The index has expressions or a predicate, which PostgreSQL evaluates.
@@ -163,21 +163,21 @@ pub enum Source {
     },
 }
 
-impl Source {
+impl EntrySource {
     /// Digest of the expressions and the predicate. `None` for plain columns.
     #[must_use]
     pub fn definition(&self) -> Option<u64> {
         match self {
-            Source::Columns(_) => None,
-            Source::Computed { definition, .. } => Some(*definition),
+            EntrySource::Columns(_) => None,
+            EntrySource::Computed { definition, .. } => Some(*definition),
         }
     }
 
     /// Hash function and collation of each column.
     pub fn hashes(&self) -> Vec<(HashProc, u32)> {
         match self {
-            Source::Columns(columns) => columns.hashes().collect(),
-            Source::Computed { columns, .. } => columns.clone(),
+            EntrySource::Columns(columns) => columns.hashes().collect(),
+            EntrySource::Computed { columns, .. } => columns.clone(),
         }
     }
 }
@@ -601,8 +601,8 @@ fn add_index(
     };
     let digest = digest(index, keys, &hashes, definition.as_deref());
     let source = || match &defined {
-        None => Source::Columns(key_columns()),
-        Some((definition, info)) => Source::Computed {
+        None => EntrySource::Columns(key_columns()),
+        Some((definition, info)) => EntrySource::Computed {
             info: *info,
             definition: definition.digest,
             columns: hashes.clone(),

@@ -1,7 +1,7 @@
 //! The keys of a row, which certification checks and the group locks.
 
 use super::evaluate::{Evaluated, Evaluator};
-use super::relation::{Relation, Source, Unique};
+use super::relation::{EntrySource, Relation, Unique};
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::Tuple;
 use crate::pg::{heap, shmem};
@@ -34,8 +34,10 @@ pub(super) fn unique_key(
     let hash = KeyHash::new(relation.oid, What::Unique(unique.digest));
     let nulls_count = unique.nulls_not_distinct;
     match &unique.source {
-        Source::Columns(columns) => columns.key(hash, &relation.attrs, spans, data, nulls_count),
-        Source::Computed {
+        EntrySource::Columns(columns) => {
+            columns.key(hash, &relation.attrs, spans, data, nulls_count)
+        }
+        EntrySource::Computed {
             info,
             definition,
             columns,

@@ -10,7 +10,7 @@ use super::relation::{self, Kind, Relation, Unique};
 use super::row_keys::{evaluate, lock_keys, unique_key, unique_values};
 use super::scratch::{Scratch, whole, with_scratch};
 use super::transaction::{self, KeyUse};
-use crate::pg::group_locks::{self, Place};
+use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::Result;
 use crate::pg::names::Name;
 use crate::pg::relation::{Handle, Tuple};
@@ -213,7 +213,7 @@ pub fn shared(rel: Handle) -> Result<Option<Rc<Relation>>> {
 pub fn of_old_row(
     rel: Handle,
     relation: &Relation,
-    place: Place,
+    place: HeapRow,
     usage: Use,
 ) -> Result<Option<Locks>> {
     with_scratch(|s| {
@@ -261,7 +261,7 @@ pub fn of_catalog_row(rel: Handle, tid: sys::ItemPointerData, usage: Use) -> Res
     let relation = relation::lookup(rel)?;
     // With the last command, the transaction sees all that it has done.
     let command = u32::MAX;
-    let place = Place { tid, command };
+    let place = HeapRow { tid, command };
     if relation.kind != Kind::Ignored
         && with_scratch(|_| catalog_locks::is_shared(rel, &relation, place))?
     {

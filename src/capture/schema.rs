@@ -20,7 +20,7 @@ use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid, Oid};
 use pgr_core::limits::INDEX_AHEAD_PAGES;
 use pgr_core::mode::Release;
-use pgr_core::session::savepoints::Place;
+use pgr_core::session::savepoints::KeyStamp;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::KEY_LOCK_ONLY;
 use pgr_core::writeset::table_mode::{
@@ -34,11 +34,11 @@ use std::mem::ManuallyDrop;
 #[derive(Default)]
 struct State {
     /// Locks that the changeset already has, by object and mode.
-    locks: HashMap<(Object, i32), Place>,
+    locks: HashMap<(Object, i32), KeyStamp>,
     /// Roles and tablespaces that the changeset already names.
-    server_objects: HashMap<Object, Place>,
+    server_objects: HashMap<Object, KeyStamp>,
     /// Roles whose names have keys.
-    roles: HashMap<u32, Place>,
+    roles: HashMap<u32, KeyStamp>,
     /// Files that the changeset creates.
     created: HashSet<u32>,
     /// Those of them that have the content of another file.

@@ -4,7 +4,7 @@ use super::relation::{Relation, Sorted};
 use crate::pg::guard::Result;
 use crate::pg::heap;
 use crate::pg::relation::HashProc;
-use crate::pg::search::{Search, Searched};
+use crate::pg::search::{ScanConditions, Searched};
 use crate::pg::sys;
 use pgr_core::changeset::LockMode;
 use pgr_core::limits::READ_POINTS_MAX;
@@ -28,8 +28,8 @@ pub enum Sought {
 }
 
 /// Turns a search in an index of this relation into keys.
-pub fn sought(relation: &Relation, index: u32, search: &Search<'_>) -> Result<Sought> {
-    let Search { columns, range } = search;
+pub fn sought(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> Result<Sought> {
+    let ScanConditions { columns, range } = search;
     // Treat a small range of integers as a list of values.
     let list: Vec<sys::Datum> = match *range {
         Some((low, high)) if high.abs_diff(low) < READ_POINTS_MAX as u64 => {
@@ -75,7 +75,11 @@ pub fn sought(relation: &Relation, index: u32, search: &Search<'_>) -> Result<So
 
 /// Keys of the buckets that cover a range, behind columns with given values. `None` if the column
 /// is not sorted by integers, or if there would be too many keys.
-fn ranged(relation: &Relation, sorted: &Sorted, search: &Search<'_>) -> Result<Option<Vec<u64>>> {
+fn ranged(
+    relation: &Relation,
+    sorted: &Sorted,
+    search: &ScanConditions<'_>,
+) -> Result<Option<Vec<u64>>> {
     let n = search.columns.len();
     let (Some((low, high)), Some(Some(image))) = (search.range, sorted.integers.get(n)) else {
         return Ok(None);

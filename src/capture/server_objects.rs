@@ -17,7 +17,7 @@ const DATABASES: u32 = sys::DatabaseRelationId;
 
 /// The part that an object has in a row.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum ObjectUse {
     /// The row is not valid without it.
     Needed,
     /// It has privileges. They are left out if the visitor answers 0.
@@ -84,10 +84,10 @@ pub(super) fn is_replicated(row: &Row) -> bool {
 }
 
 /// Shows `visit` each reference that may be to an object of the server, and puts its answer there.
-pub fn replace(row: &mut Values, mut visit: impl FnMut(Object, Part) -> u32) -> Result<()> {
+pub fn replace(row: &mut Values, mut visit: impl FnMut(Object, ObjectUse) -> u32) -> Result<()> {
     let mut replace_oid = |row: &mut Values, class: u32, column: u32| {
         if let Some(oid @ 1..) = row.oid(column) {
-            row.set_oid(column, visit(Object { class, oid }, Part::Needed));
+            row.set_oid(column, visit(Object { class, oid }, ObjectUse::Needed));
         }
     };
     if let Some(column) = database_column(row.catalog()) {
@@ -103,7 +103,7 @@ pub fn replace(row: &mut Values, mut visit: impl FnMut(Object, Part) -> u32) -> 
         }
     }
     // PUBLIC has OID 0.
-    let mut role = |oid: u32, part: Part| match oid {
+    let mut role = |oid: u32, part: ObjectUse| match oid {
         0 => 0,
         _ => visit(Object { class: ROLES, oid }, part),
     };
@@ -111,15 +111,15 @@ pub fn replace(row: &mut Values, mut visit: impl FnMut(Object, Part) -> u32) -> 
         match content {
             Content::References(ROLES) => {
                 let roles = row.oids(column)?.into_iter();
-                let roles: Vec<u32> = roles.map(|oid| role(oid, Part::Needed)).collect();
+                let roles: Vec<u32> = roles.map(|oid| role(oid, ObjectUse::Needed)).collect();
                 row.set_elements(column, &roles)?;
             }
             Content::Acl => {
                 let mut acl = row.acl(column)?;
                 acl.retain_mut(|item| {
                     let is_public = item.ai_grantee == 0;
-                    item.ai_grantee = role(item.ai_grantee, Part::Grantee);
-                    item.ai_grantor = role(item.ai_grantor, Part::Needed);
+                    item.ai_grantee = role(item.ai_grantee, ObjectUse::Grantee);
+                    item.ai_grantor = role(item.ai_grantor, ObjectUse::Needed);
                     is_public || item.ai_grantee != 0
                 });
                 row.set_elements(column, &acl)?;

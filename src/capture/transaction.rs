@@ -6,8 +6,8 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::CATALOG;
 use crate::pg::{guc, shmem, transaction};
 use crate::process::channel;
-use pgr_core::certifier::pins::{self, Step};
-use pgr_core::changeset::encode::{Builder, Mark, Relations, Taken};
+use pgr_core::certifier::pins::{self, PinStep};
+use pgr_core::changeset::encode::{Builder, Relations, RollbackMark, Taken};
 use pgr_core::changeset::entry::{ReplOrigin, SequenceChange};
 use pgr_core::changeset::fragment::FragmentsOf;
 use pgr_core::changeset::schema::SchemaStep;
@@ -20,7 +20,7 @@ use pgr_core::limits::{
     FRAGMENT_BYTES, POOL_BLOCK_BYTES,
 };
 use pgr_core::session::budget::{Budget, SMALL_BYTES};
-use pgr_core::session::savepoints::{KeyTruncations, Place, Savepoints};
+use pgr_core::session::savepoints::{KeyStamp, KeyTruncations, Savepoints};
 use pgr_core::shmem::row_hashes::{GROUPS, Sums};
 use pgr_core::shmem::{ChainWriter, Class, horizon};
 use pgr_core::writeset::hash::{Digest, KeyHash, What};
@@ -44,7 +44,7 @@ pub struct KeyUse {
 
 struct State {
     builder: Option<ChainBuilder>,
-    marks: Savepoints<(Mark, Sums)>,
+    marks: Savepoints<(RollbackMark, Sums)>,
     cuts: KeyTruncations,
     local_effects: bool,
     changes_schema: bool,
@@ -78,12 +78,12 @@ fn with<T>(f: impl FnOnce(&mut State) -> T) -> T {
 }
 
 /// Whether the key at `place` is still in the writeset.
-pub fn keeps(place: Place) -> bool {
+pub fn keeps(place: KeyStamp) -> bool {
     with(|state| state.cuts.keeps(place))
 }
 
 /// Place of the last key.
-pub fn place() -> Place {
+pub fn place() -> KeyStamp {
     with(|state| {
         let keys = state.builder.as_ref().map_or(0, |b| b.counts().0);
         state.cuts.place(keys)
@@ -330,7 +330,7 @@ pub fn entries(
 }
 
 /// Appends what the changeset does to pins. It must come last, so that it is in no fragment.
-pub fn add_step(step: &Step) -> Result<()> {
+pub fn add_step(step: &PinStep) -> Result<()> {
     append(|builder| builder.message(pins::PREFIX, &step.encoded()))
 }
 

@@ -13,7 +13,7 @@ use std::mem::ManuallyDrop;
 
 /// How the transaction came to know the rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Source {
+pub enum RowsSource {
     /// The members have answered.
     Answers,
     /// The transaction is filling this new heap, whose rows it sends.
@@ -33,7 +33,7 @@ pub struct Remote {
     /// The members that have any rows.
     pub rows: Vec<(MemberId, Digest)>,
     /// How this is known.
-    pub source: Source,
+    pub source: RowsSource,
 }
 
 thread_local! {
@@ -43,7 +43,7 @@ thread_local! {
 }
 
 /// Records what is known from now on.
-pub fn record(table: u32, rows: Vec<(MemberId, Digest)>, source: Source) {
+pub fn record(table: u32, rows: Vec<(MemberId, Digest)>, source: RowsSource) {
     let remote = Remote {
         table,
         rows,
@@ -79,7 +79,7 @@ pub fn forget(subtransaction: u32) {
 /// Whether the rows are sent that a rewrite of `table` puts into this new heap.
 #[must_use]
 pub fn is_sent(table: u32, heap: u32) -> bool {
-    latest(table).is_some_and(|remote| remote.source == Source::Sending(heap))
+    latest(table).is_some_and(|remote| remote.source == RowsSource::Sending(heap))
 }
 
 /// The key by which a schema change conflicts with another member's write to an unlogged table.
@@ -103,7 +103,7 @@ pub(super) fn check_row(old: &Row, new: &Row, keeps_rows: bool) -> Result<()> {
         && !new.is_set(sys::Anum_pg_class_relrewrite);
     let is_rewritten = || {
         let known = latest(new.number(sys::Anum_pg_class_oid));
-        known.is_some_and(|remote| matches!(remote.source, Source::Rewrite { .. }))
+        known.is_some_and(|remote| matches!(remote.source, RowsSource::Rewrite { .. }))
     };
     if !is_table || was == is && (!is || keeps_rows) || !keeps_rows && is_rewritten() {
         return Ok(());

@@ -105,7 +105,7 @@ pub fn add_current() -> Result<()> {
     start_stop::next_transaction()?;
     assert_eq!(
         starting::stage(),
-        starting::Stage::None,
+        starting::StartStage::None,
         "the claim's owner is alone"
     );
     let database = backend::database();

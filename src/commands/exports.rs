@@ -10,7 +10,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::Reads;
 use crate::pg::heap::Snapshot;
 use crate::pg::{backend, copy, latch, locks, shmem, snapshots, sys, transaction};
-use crate::process::starting::{self, Stage};
+use crate::process::starting::{self, StartStage};
 use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::process::{channel, membership};
 use crate::worker::{barrier, fresh};
@@ -95,7 +95,7 @@ pub fn export_for_slot(file: &str) -> Result<String> {
 }
 
 fn has_group() -> bool {
-    starting::stage() == Stage::None && membership::is_member()
+    starting::stage() == StartStage::None && membership::is_member()
 }
 
 fn name(file: &str, gid: Gid) -> String {

@@ -10,7 +10,7 @@ use crate::worker::errors;
 use pgr_core::coordinator::swap::plan::{self, Value};
 use pgr_core::ids::MemberId;
 use pgr_core::mode::Release;
-use pgr_core::shmem::swap::Stage;
+use pgr_core::shmem::swap::SwapStage;
 use std::ffi::CStr;
 
 /// Moves the group, and returns when all members that are there have moved.
@@ -49,21 +49,21 @@ fn await_swap() -> Result<()> {
         let has_coordinator = shmem::group().is_open();
         let state = request.state();
         match state.1 {
-            Stage::Refused => return Err(refused(&request.answer.get())),
-            Stage::Switched => {
+            SwapStage::Refused => return Err(refused(&request.answer.get())),
+            SwapStage::Switched => {
                 tell_of_rest(&request.answer.get());
                 backend::forget_cancel();
                 return Ok(true);
             }
-            Stage::Prepared if has_coordinator => {
+            SwapStage::Prepared if has_coordinator => {
                 held.get_or_insert_with(HeldInterrupts::new);
-                request.advance(state, Stage::Decided);
+                request.advance(state, SwapStage::Decided);
             }
-            Stage::Asked | Stage::Decided if has_coordinator => {}
-            Stage::Idle | Stage::Asked | Stage::Prepared => {
+            SwapStage::Asked | SwapStage::Decided if has_coordinator => {}
+            SwapStage::Idle | SwapStage::Asked | SwapStage::Prepared => {
                 return Err(refused("the coordinator has ended"));
             }
-            Stage::Decided | Stage::Unknown => {
+            SwapStage::Decided | SwapStage::Unknown => {
                 let message = "it is unknown whether the replication group changes its engine";
                 return Err(PgError::new("08007", message)
                     .detail("This member has lost the group after the change was decided.")

@@ -6,7 +6,7 @@ use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::{self, Tuple};
 use crate::pg::{elog, guc, relation, shmem, sys};
-use crate::process::starting::{self, Stage, Starting};
+use crate::process::starting::{self, StartStage, Starting};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, left};
 use pgr_core::datadir::database_list::List;
@@ -100,7 +100,7 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     Wait::on(sys::WAIT_EVENT_REPLICATION_START)
         .woken_by(Topic::Transactions)
         .woken_by(Topic::Group)
-        .until(|| Ok(starting::stage() == Stage::None && !coordinator::is_busy()))?;
+        .until(|| Ok(starting::stage() == StartStage::None && !coordinator::is_busy()))?;
     // Captured changes refer to these positions.
     admission::begin_at(
         GroupId(id),

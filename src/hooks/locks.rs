@@ -5,7 +5,7 @@ use crate::apply::blocked;
 use crate::capture::row_locks::Use;
 use crate::commands::lock_waits;
 use crate::member::cancels;
-use crate::pg::group_locks::{Contended, Place, is_of_catalog};
+use crate::pg::group_locks::{Contended, HeapRow, is_of_catalog};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
@@ -105,10 +105,10 @@ unsafe extern "C" fn pgr_do_lock_row(
         sys::LockWaitError => Policy::Fail,
         _ => Policy::Wait,
     };
-    before_old(rel, Place { tid, command }, Use::lock(mode), policy)
+    before_old(rel, HeapRow { tid, command }, Use::lock(mode), policy)
 }
 
-fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> bool {
+fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> bool {
     boundary(|| {
         Ok(ahead::before_old(rel, place, usage, policy)?
             && catalog_rows::before_old(rel, place, usage, policy)?
@@ -131,7 +131,7 @@ unsafe extern "C" fn pgr_do_lock_old_row(
         )
     };
     let usage = new.map_or(Use::Delete, Use::Update);
-    before_old(rel, Place { tid, command }, usage, Policy::Wait);
+    before_old(rel, HeapRow { tid, command }, usage, Policy::Wait);
 }
 
 #[unsafe(no_mangle)]
@@ -174,9 +174,9 @@ unsafe extern "C" fn pgr_do_await_conflict(
 }
 
 /// With the last command, a row that the same statement has inserted is current, too.
-fn duplicate_at(tid: sys::ItemPointerData) -> Place {
+fn duplicate_at(tid: sys::ItemPointerData) -> HeapRow {
     let command = u32::MAX;
-    Place { tid, command }
+    HeapRow { tid, command }
 }
 
 #[unsafe(no_mangle)]

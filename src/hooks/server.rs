@@ -8,7 +8,7 @@ use crate::pg::{group_locks, guc, shmem, sys, xact_log};
 use crate::process::{configuration, databases, membership, singleton};
 use crate::worker::locks::session;
 use crate::worker::login;
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_void};
 
@@ -96,7 +96,7 @@ extern "C" fn pgr_backend_gate() {
         configuration::check_authenticated()?;
         // A pool may end a connection that it has never used.
         if membership::is_member() && group_locks::is_session() {
-            session::introduce(Part::Session);
+            session::introduce(ProcessKind::Session);
             login::check_limits()?;
         }
         Ok(())

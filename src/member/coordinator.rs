@@ -21,7 +21,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{decoding, elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
 use crate::process::databases;
-use crate::process::starting::{self, Stage};
+use crate::process::starting::{self, StartStage};
 use crate::process::wait::{Topic, Wait};
 use newcomer::Newcomer;
 use pgr_core::coordinator::{RecoveryAction, WorkerTicket};
@@ -31,7 +31,7 @@ use pgr_core::gcs::egcs::members::TOO_OLD;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, MemberId, Oid};
 use pgr_core::mode::Release;
-use pgr_core::runtime::event_loop::{End, Loop};
+use pgr_core::runtime::event_loop::{Loop, LoopExit};
 use pgr_core::runtime::start::{self, Site, Started};
 use pgr_core::runtime::start_error::StartError;
 use pgr_core::runtime::{self, join};
@@ -67,7 +67,7 @@ pub fn main() -> Result<()> {
         .coordinator_slot
         .store(shmem::my_slot().0 + 1, Ordering::SeqCst);
     health::watch_disks()?;
-    if starting::stage() == Stage::Forming {
+    if starting::stage() == StartStage::Forming {
         // The previous coordinator ended while it formed a group.
         unform()?;
     }
@@ -224,9 +224,9 @@ fn live(command: Option<SlotNo>) -> Result<()> {
     subscription::stop();
     helpers::stop_all();
     transport::keep(&[]);
-    if starting::stage() == Stage::Forming {
+    if starting::stage() == StartStage::Forming {
         unform()?;
-        if let (Some(session), Ok(End::Failed(reason, _)) | Err(reason)) = (command, &end) {
+        if let (Some(session), Ok(LoopExit::Failed(reason, _)) | Err(reason)) = (command, &end) {
             refuse(session, reason);
         }
         return interrupted.map_or(Ok(()), Err);
@@ -235,8 +235,8 @@ fn live(command: Option<SlotNo>) -> Result<()> {
         return Err(error);
     }
     match end {
-        Ok(End::Stopped) => Ok(()),
-        Ok(End::Left) => {
+        Ok(LoopExit::Stopped) => Ok(()),
+        Ok(LoopExit::Left) => {
             let left = abandon_membership();
             if let Some(session) = waiting {
                 match &left {
@@ -246,7 +246,7 @@ fn live(command: Option<SlotNo>) -> Result<()> {
             }
             left
         }
-        Ok(End::Failed(reason, cure)) => {
+        Ok(LoopExit::Failed(reason, cure)) => {
             match cure {
                 RecoveryAction::Resync => needs_copy(&reason),
                 RecoveryAction::Rejoin => renounce(&reason)?,
@@ -383,20 +383,20 @@ fn begin_and_run(
     passed: BTreeMap<Gid, WorkerTicket>,
     waiting: &mut Option<SlotNo>,
     interrupted: &mut Option<PgError>,
-) -> std::result::Result<End, String> {
+) -> std::result::Result<LoopExit, String> {
     if let Some(reason) = diverged::read(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())? {
         return Err(reason);
     }
     let group = shmem::group().id();
     let Some(()) = fetch_secret(group)? else {
-        return Ok(End::Stopped);
+        return Ok(LoopExit::Stopped);
     };
     let (site, network) = (site::describe(false)?, network()?);
     shmem::reports().join_problem.set("");
     let identity = match site.identity() {
         Err(error) if error.is_loss() => {
             let Some(()) = come_back(&site, group, recovered, &error)? else {
-                return Ok(End::Stopped);
+                return Ok(LoopExit::Stopped);
             };
             site.identity()
         }
@@ -408,7 +408,7 @@ fn begin_and_run(
     if identity.is_none() {
         announce(GroupState::Joining);
         let Some(()) = join_group(&site, group, recovered)? else {
-            return Ok(End::Stopped);
+            return Ok(LoopExit::Stopped);
         };
         // A server that was interrupted while it joined again has its own prepared transactions.
         if runtime::rejoin::pending(&site.dir).is_none() {
@@ -423,7 +423,7 @@ fn begin_and_run(
     let data_dir = Path::new(shmem::DATA_DIR);
     if ending() {
         // Helpers may still run, whose marks must not count as crashes.
-        return Ok(End::Stopped);
+        return Ok(LoopExit::Stopped);
     }
     if resync_files::is_fresh(data_dir) {
         prepared::copied();
@@ -435,7 +435,7 @@ fn begin_and_run(
     let started = match start::restart(&site, recovered) {
         Err(error) => {
             let Some(()) = come_back(&site, group, recovered, &error)? else {
-                return Ok(End::Stopped);
+                return Ok(LoopExit::Stopped);
             };
             start::restart(&site, recovered)
         }

@@ -12,7 +12,7 @@ use super::outbox::Outbox;
 use super::positions::Positions;
 use super::postgres::Postgres;
 use super::resync::Resyncer;
-use super::resync::transfers::{End, Transfers};
+use super::resync::transfers::{TransferEnd, Transfers};
 use super::{collations, index_builder, site};
 use crate::pg::guard::PgError;
 use crate::pg::{backend, elog, guc, shmem, sys, two_phase};
@@ -21,7 +21,7 @@ use crate::process::{disks, lag_bound};
 use bytes::Bytes;
 use effects::tell;
 use pgr_core::coordinator;
-use pgr_core::coordinator::resync::Step;
+use pgr_core::coordinator::resync::ResyncStep;
 use pgr_core::coordinator::vitals::Vitals;
 use pgr_core::datadir::group_file::DIR;
 use pgr_core::datadir::replayed;
@@ -71,7 +71,7 @@ pub struct PgHost {
     /// Set while this member has failed, and still votes.
     resyncer: Option<Resyncer>,
     /// The resyncer's last step, until the loop has learnt of it.
-    step: Option<Step>,
+    step: Option<ResyncStep>,
     collations: ByLibrary<u16>,
     surveys: collations::Surveys,
     has_data: bool,
@@ -221,9 +221,9 @@ impl Host for PgHost {
         out.extend(swaps.map(Event::Core));
         if let Some(step) = self
             .step
-            .take_if(|s| matches!(s, Step::Claim | Step::Yield))
+            .take_if(|s| matches!(s, ResyncStep::Claim | ResyncStep::Yield))
         {
-            out.push_back(coordinator::Event::ClaimResync(step == Step::Claim).into());
+            out.push_back(coordinator::Event::ClaimResync(step == ResyncStep::Claim).into());
         }
         self.outbox.send_answers();
         if self.positions.have_moved() {
@@ -245,7 +245,7 @@ impl Host for PgHost {
         if unsafe { sys::pgr_shim_shutdown_requested() } {
             return Some(Stop::Shutdown);
         }
-        (self.step == Some(Step::Retry) && self.command.is_none()).then_some(Stop::Restart)
+        (self.step == Some(ResyncStep::Retry) && self.command.is_none()).then_some(Stop::Restart)
     }
 
     fn carry_out(&mut self, effect: Effect) {
@@ -253,7 +253,7 @@ impl Host for PgHost {
     }
 
     fn guest_frame(&mut self, connection: u64, frame: Bytes) {
-        self.transfers.frame(End::Guest(connection), frame);
+        self.transfers.frame(TransferEnd::Guest(connection), frame);
     }
 
     fn transfer_frames(&mut self, has_guest: &dyn Fn(u64) -> bool) -> TransferFrames {

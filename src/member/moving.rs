@@ -14,9 +14,9 @@ use pgr_core::gcs::options::{self, DEFAULT_SECRET, Network, Options};
 use pgr_core::ids::MemberId;
 use pgr_core::mode::Release;
 use pgr_core::runtime::listeners::Listeners;
-use pgr_core::runtime::places::{Place, Places};
+use pgr_core::runtime::places::{MemberAddress, Places};
 use pgr_core::runtime::start::{self, Site};
-use pgr_core::shmem::swap::Stage;
+use pgr_core::shmem::swap::SwapStage;
 use pgr_core::transport;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -69,7 +69,11 @@ impl Moving {
     ) -> Moving {
         let address = site.address.clone();
         Moving {
-            member: Member::new(me, site, Places::new(network, Place { address, listen })),
+            member: Member::new(
+                me,
+                site,
+                Places::new(network, MemberAddress { address, listen }),
+            ),
             swap: Swap::new(me, record.clone()),
             stored: record,
             wanted: None,
@@ -225,22 +229,29 @@ impl Moving {
     fn serve_statement(&mut self) {
         let request = &shmem::sessions().swap;
         let state @ (number, stage) = request.state();
-        let answer = |to: Stage, text: &str| {
+        let answer = |to: SwapStage, text: &str| {
             request.answer.set(text);
             request.advance(state, to);
         };
         let progress = self.swap.progress().filter(|(token, _)| *token == number);
         match (stage, progress.map(|(_, progress)| progress)) {
-            (Stage::Idle | Stage::Refused | Stage::Switched | Stage::Unknown, _) => self.swap.end(),
-            (Stage::Asked, None) => self.swap.begin(number, request.settings(), &self.member),
-            (Stage::Prepared, None) => answer(Stage::Refused, "the coordinator has restarted"),
-            (Stage::Asked, Some(Progress::Prepared)) => answer(Stage::Prepared, ""),
-            (Stage::Decided, Some(Progress::Prepared)) => self.swap.decide(&self.member),
-            (Stage::Decided, None) | (_, Some(Progress::Unknown)) => answer(Stage::Unknown, ""),
-            (_, Some(Progress::Refused(why))) => answer(Stage::Refused, why),
+            (
+                SwapStage::Idle | SwapStage::Refused | SwapStage::Switched | SwapStage::Unknown,
+                _,
+            ) => self.swap.end(),
+            (SwapStage::Asked, None) => self.swap.begin(number, request.settings(), &self.member),
+            (SwapStage::Prepared, None) => {
+                answer(SwapStage::Refused, "the coordinator has restarted")
+            }
+            (SwapStage::Asked, Some(Progress::Prepared)) => answer(SwapStage::Prepared, ""),
+            (SwapStage::Decided, Some(Progress::Prepared)) => self.swap.decide(&self.member),
+            (SwapStage::Decided, None) | (_, Some(Progress::Unknown)) => {
+                answer(SwapStage::Unknown, "")
+            }
+            (_, Some(Progress::Refused(why))) => answer(SwapStage::Refused, why),
             (_, Some(Progress::Switched(rest))) => {
                 let rest: Vec<String> = rest.iter().map(ToString::to_string).collect();
-                answer(Stage::Switched, &rest.join(", "));
+                answer(SwapStage::Switched, &rest.join(", "));
             }
             (_, Some(Progress::Preparing | Progress::Prepared | Progress::Switching)) => {}
         }

@@ -18,7 +18,7 @@ use pgr_core::replica;
 use pgr_core::shmem::cancels::Cancels;
 use pgr_core::shmem::control::Reports;
 use pgr_core::shmem::exports::Export;
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::{ProcSlot, Shared, SlotNo, clock};
 use pgr_core::writeset::hash::VALUE_SEED;
 use std::collections::HashMap;
@@ -113,9 +113,12 @@ impl Server for Postgres {
             self.slot(t.slot).part(),
             shmem::lock_state().mode().waits_at_origin(),
         ) {
-            (Some(Part::Session | Part::Parallel | Part::Autovacuum), true) => true,
+            (
+                Some(ProcessKind::Session | ProcessKind::Parallel | ProcessKind::Autovacuum),
+                true,
+            ) => true,
             // Helpers deal with maintenance, as they do without the group's locks.
-            (Some(Part::Session), false) => self.slot(t.slot).upkeep().is_none(),
+            (Some(ProcessKind::Session), false) => self.slot(t.slot).upkeep().is_none(),
             _ => false,
         };
         all.filter(is_awaited).collect()
@@ -130,7 +133,7 @@ impl Server for Postgres {
                 },
             ) = (held.process.cast_unsigned(), held.lock);
             let is_shown = slot < self.slots()
-                && self.slot(slot).part() == Some(Part::Session)
+                && self.slot(slot).part() == Some(ProcessKind::Session)
                 && databases::is_replicated(database);
             let tag = locks::relation_tag(database, relation);
             let key = group_locks::key_of(&tag, databases::number(database));

@@ -3,7 +3,7 @@
 //! This server may have roles that the origin lacks. When they lose their privileges with a change,
 //! their rows of `pg_shdepend` go too. Otherwise nobody could ever drop them.
 
-use crate::capture::server_objects::{self, Part};
+use crate::capture::server_objects::{self, ObjectUse};
 use crate::pg::catalog::{self, Row};
 use crate::pg::catalog_values::Values;
 use crate::pg::guard::Result;
@@ -33,7 +33,7 @@ pub struct ServerObject {
 
 /// Privileges for a role that this server lacks are left out. A tablespace that it lacks becomes
 /// that of the database. A database has another OID only in a group that has no other one.
-fn local_oid(object: Object, part: Part, known: &[ServerObject]) -> u32 {
+fn local_oid(object: Object, part: ObjectUse, known: &[ServerObject]) -> u32 {
     if object.class == sys::DatabaseRelationId {
         let is_same = databases::is_replicated(object.oid);
         return if is_same {
@@ -43,7 +43,9 @@ fn local_oid(object: Object, part: Part, known: &[ServerObject]) -> u32 {
         };
     }
     match known.iter().find(|k| k.origin == object).map(|k| k.local) {
-        Some(0) if object.class == sys::AuthIdRelationId && part == Part::Needed => POWERLESS_ROLE,
+        Some(0) if object.class == sys::AuthIdRelationId && part == ObjectUse::Needed => {
+            POWERLESS_ROLE
+        }
         local => local.unwrap_or(object.oid),
     }
 }

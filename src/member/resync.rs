@@ -10,8 +10,8 @@ pub(super) mod transfers;
 
 use super::rejoin;
 use crate::pg::{backend, elog, guc, resync, shmem, sys};
-use own_data::{Replaceability, Search};
-use pgr_core::coordinator::resync::{CopyClaim, CopyStage, Situation, Step};
+use own_data::{OwnDataSearch, Replaceability};
+use pgr_core::coordinator::resync::{CopyClaim, CopyStage, ResyncStep, Situation};
 use pgr_core::coordinator::{Stats, backoff};
 use pgr_core::datadir::crashes::Crashes;
 use pgr_core::datadir::resync_files::{self, Successor, Terms};
@@ -19,7 +19,7 @@ use pgr_core::ids::{Gid, MemberId};
 use pgr_core::transport::quiet_thread;
 use std::path::Path;
 use std::time::Instant;
-use transfers::{End, Transfers};
+use transfers::{TransferEnd, Transfers};
 
 /// Whether helpers have crashed too often on this GID.
 pub(super) fn has_crashed_on(gid: Gid) -> bool {
@@ -76,7 +76,7 @@ pub(super) struct Resyncer {
     reason: String,
     turn: CopyClaim,
     retry_at: Option<Instant>,
-    search: Search,
+    search: OwnDataSearch,
     verdict: Replaceability,
     /// Whether a copy has come. It is whole after the verdict on the sealed server.
     has_arrived: bool,
@@ -94,7 +94,7 @@ impl Resyncer {
             reason: reason.to_owned(),
             turn: CopyClaim::new(backend::now() as u32),
             retry_at: None,
-            search: Search::default(),
+            search: OwnDataSearch::default(),
             verdict: Replaceability::Pending,
             has_arrived: false,
             last_error: String::new(),
@@ -112,7 +112,7 @@ impl Resyncer {
         connected: &dyn Fn(MemberId) -> bool,
         leads: bool,
         transfers: &mut Transfers,
-    ) -> Option<Step> {
+    ) -> Option<ResyncStep> {
         let now = Situation {
             me: shmem::group().me(),
             passive: stats.passive?,
@@ -125,18 +125,18 @@ impl Resyncer {
         self.tell(&now, transfers);
         let step = self.turn.tick(&now)?;
         match step {
-            Step::Claim | Step::Retry => {}
-            Step::Yield => transfers.end_taking(Err("another member goes first".into())),
-            Step::Copy(provider) => {
+            ResyncStep::Claim | ResyncStep::Retry => {}
+            ResyncStep::Yield => transfers.end_taking(Err("another member goes first".into())),
+            ResyncStep::Copy(provider) => {
                 elog::log(
                     sys::LOG,
                     &format!("replication group: taking a new copy from member {provider}"),
                 );
-                if let Err(why) = transfers.take(End::Member(provider), now.passive.needs) {
+                if let Err(why) = transfers.take(TransferEnd::Member(provider), now.passive.needs) {
                     self.copy_failed(why);
                 }
             }
-            Step::Restart => restart_server(),
+            ResyncStep::Restart => restart_server(),
         }
         Some(step)
     }

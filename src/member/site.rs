@@ -13,7 +13,7 @@ use pgr_core::group_state::MemberRole;
 use pgr_core::limits::POOL_BLOCK_BYTES;
 use pgr_core::mode::Release;
 use pgr_core::runtime::choice::Choice;
-use pgr_core::runtime::places::Place;
+use pgr_core::runtime::places::MemberAddress;
 use pgr_core::runtime::start::Site;
 use pgr_core::runtime::{self, join};
 use pgr_core::transport;
@@ -81,7 +81,7 @@ pub(super) fn network() -> std::result::Result<Network, String> {
 }
 
 pub(super) fn site_of(options: &Options, trust: Trust) -> std::result::Result<Site, String> {
-    let Place { address, listen } = Place::find(&options.network)?;
+    let MemberAddress { address, listen } = MemberAddress::find(&options.network)?;
     let role = no_data::role()?;
     let fingerprint = match role {
         MemberRole::Witness => compatibility::fingerprint(kind::ANY, kind::ANY),

@@ -14,7 +14,7 @@ use pgr_core::changeset::header::FLAG_SCHEMA;
 use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::shmem::exports::{Export, Message};
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::ranges::Ranges;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
@@ -88,7 +88,7 @@ pub fn main() -> Result<()> {
         backend::fix_setting(name, value)?;
     }
     channel::attach(false);
-    session::take_part_as(Part::Keeper);
+    session::take_part_as(ProcessKind::Keeper);
     transaction::before_exit(ended)?;
     let snapshot = transaction::begin()?;
     if !row_check::release(&export.question, gid) {

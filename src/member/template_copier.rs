@@ -11,7 +11,9 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, latch, rebuild, shmem, sys, transaction, victim};
 use crate::process::wait::{self, RequiredState, Topic, Wait};
 use pgr_core::shmem::clock;
-use pgr_core::shmem::template_copies::{Stage, Target, TemplateCopies, TemplateCopy};
+use pgr_core::shmem::template_copies::{
+    CopyTarget, TemplateCopies, TemplateCopy, TemplateCopyStage,
+};
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -50,14 +52,16 @@ pub fn progress(database: u32) -> Option<Progress> {
     let copy = copies().find(database)?;
     copy.asked_at.store(clock::now_us(), SeqCst);
     Some(match copy.stage() {
-        Stage::Claimed | Stage::Copying | Stage::CalledOff => Progress::UnderWay,
-        Stage::Ready | Stage::Taken => Progress::Done,
-        Stage::Failed => Progress::Failed(copy.error.0.get(), copy.error.1.get()),
+        TemplateCopyStage::Claimed | TemplateCopyStage::Copying | TemplateCopyStage::CalledOff => {
+            Progress::UnderWay
+        }
+        TemplateCopyStage::Ready | TemplateCopyStage::Taken => Progress::Done,
+        TemplateCopyStage::Failed => Progress::Failed(copy.error.0.get(), copy.error.1.get()),
     })
 }
 
 /// Starts a process, if there is room for one. The helper has closed the template.
-pub fn begin(target: Target) -> Result<()> {
+pub fn begin(target: CopyTarget) -> Result<()> {
     let Some(copy) = copies().claim(target) else {
         return Ok(());
     };
@@ -67,7 +71,7 @@ pub fn begin(target: Target) -> Result<()> {
         let timeout = START_TIMEOUT * u32::from(is_started);
         copy_wait().at_most(timeout).until(has_begun)
     });
-    if copy.advance(Stage::Claimed, Stage::CalledOff) {
+    if copy.advance(TemplateCopyStage::Claimed, TemplateCopyStage::CalledOff) {
         copy.free();
     }
     started.map(drop)
@@ -100,14 +104,16 @@ pub fn pids(template: u32) -> impl Iterator<Item = i32> {
 
 /// Called by the helper of a CREATE DATABASE, which has closed the template. Returns true if the
 /// files are there. Otherwise no process is at work on them any more.
-pub fn take(target: Target) -> Result<bool> {
+pub fn take(target: CopyTarget) -> Result<bool> {
     let look = || match copies().find(target.database) {
         None => Some(false),
-        Some(copy) if copy.target() != target || copy.stage() == Stage::Failed => {
+        Some(copy) if copy.target() != target || copy.stage() == TemplateCopyStage::Failed => {
             stop(copy);
             None
         }
-        Some(copy) => copy.advance(Stage::Ready, Stage::Taken).then_some(true),
+        Some(copy) => copy
+            .advance(TemplateCopyStage::Ready, TemplateCopyStage::Taken)
+            .then_some(true),
     };
     let is_taken = copy_wait().find(|| Ok(look()))?;
     wait::notify(Topic::Chores);
@@ -138,7 +144,7 @@ extern "C" fn remove_files(_code: std::ffi::c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| {
         let Some(copy) = OWN.get() else { return };
         copy.call_off();
-        if copy.stage() != Stage::Taken
+        if copy.stage() != TemplateCopyStage::Taken
             && let Err(error) = pg::discard_copy(copy.target().database)
         {
             let text = format!("could not remove the copy of a template: {error}");
@@ -150,7 +156,8 @@ extern "C" fn remove_files(_code: std::ffi::c_int, _argument: sys::Datum) {
 /// Main function of the process.
 pub fn main() -> Result<()> {
     transaction::before_exit(ended)?;
-    let is_claimed = |copy: &&TemplateCopy| copy.advance(Stage::Claimed, Stage::Copying);
+    let is_claimed =
+        |copy: &&TemplateCopy| copy.advance(TemplateCopyStage::Claimed, TemplateCopyStage::Copying);
     let Some(copy) = copies().find(pg::of_worker()).filter(is_claimed) else {
         return Ok(());
     };
@@ -161,12 +168,12 @@ pub fn main() -> Result<()> {
     rebuild::connect(target.template)?;
     backend::fix_setting("transaction_timeout", "0")?;
     transaction::before_exit(remove_files)?;
-    if copy.stage() == Stage::Copying {
+    if copy.stage() == TemplateCopyStage::Copying {
         transaction::begin()?;
         let copied = latch::fail_point(c"replication-template-copy")
             .and_then(|()| pg::copy_template(target.database, target.tablespace));
         match copied.and_then(|()| transaction::commit()) {
-            Ok(()) => drop(copy.advance(Stage::Copying, Stage::Ready)),
+            Ok(()) => drop(copy.advance(TemplateCopyStage::Copying, TemplateCopyStage::Ready)),
             Err(error) => fail(copy, &error)?,
         }
         wait::notify(Topic::Chores);
@@ -175,7 +182,12 @@ pub fn main() -> Result<()> {
         let since = clock::now_us().saturating_sub(copy.asked_at.load(SeqCst));
         Duration::from_micros(since) > FORGOTTEN_AFTER
     };
-    let is_over = || matches!(copy.stage(), Stage::Taken | Stage::CalledOff) || is_forgotten();
+    let is_over = || {
+        matches!(
+            copy.stage(),
+            TemplateCopyStage::Taken | TemplateCopyStage::CalledOff
+        ) || is_forgotten()
+    };
     (copy_wait().every(Duration::from_secs(1)))
         .while_member(RequiredState::InGroup)
         .until(|| Ok(is_over()))
@@ -186,6 +198,6 @@ fn fail(copy: &TemplateCopy, error: &PgError) -> Result<()> {
     copy.error.0.set(&error.sqlstate());
     copy.error.1.set(&error.message());
     pg::discard_copy(copy.target().database)?;
-    copy.advance(Stage::Copying, Stage::Failed);
+    copy.advance(TemplateCopyStage::Copying, TemplateCopyStage::Failed);
     Ok(())
 }

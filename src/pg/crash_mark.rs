@@ -5,14 +5,14 @@ use super::guard::{self, PgError, Result};
 use super::{shmem, sys};
 use memmap2::MmapRaw;
 use nix::libc;
-use pgr_core::datadir::crashes::{self, MARK_BYTES, Mark};
+use pgr_core::datadir::crashes::{self, CrashMark, MARK_BYTES};
 use pgr_core::ids::Gid;
 use std::ffi::c_int;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-static MARK: AtomicPtr<Mark> = AtomicPtr::new(std::ptr::null_mut());
+static MARK: AtomicPtr<CrashMark> = AtomicPtr::new(std::ptr::null_mut());
 
 /// Maps the mark of helper `number`, for the life of this process.
 pub fn attach(number: u32) -> Result<()> {
@@ -47,7 +47,7 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
     clear();
 }
 
-fn set(new: Mark) {
+fn set(new: CrashMark) {
     let mark = MARK.load(Ordering::Relaxed);
     if !mark.is_null() {
         // SAFETY: an aligned place in the mapping, which only this process writes.
@@ -57,7 +57,7 @@ fn set(new: Mark) {
 
 /// Notes that this helper applies these GIDs.
 pub fn applies(Gid(first): Gid, Gid(last): Gid) {
-    set(Mark {
+    set(CrashMark {
         first,
         last,
         stream: 0,
@@ -66,13 +66,13 @@ pub fn applies(Gid(first): Gid, Gid(last): Gid) {
 
 /// Notes that this helper streams the transaction whose first fragment has this position.
 pub fn streams(stream: u64) {
-    set(Mark {
+    set(CrashMark {
         stream,
-        ..Mark::default()
+        ..CrashMark::default()
     });
 }
 
 /// Notes that this helper is idle.
 pub fn clear() {
-    set(Mark::default());
+    set(CrashMark::default());
 }

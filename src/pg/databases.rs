@@ -14,7 +14,7 @@ const _: () = assert!(TEMPLATE_COPIES_MAX == sys::PGR_TEMPLATE_COPIES_MAX as usi
 pub const TEMPLATE0: u32 = 4;
 
 /// What the checks of a statement have resolved. There is no database if it has nothing to do.
-pub type Plan = sys::PgrDatabasePlan;
+pub type DatabasePlan = sys::PgrDatabasePlan;
 
 /// A database as an object.
 #[must_use]
@@ -31,9 +31,9 @@ pub fn name(oid: u32) -> Result<Option<CString>> {
 }
 
 /// Makes the checks of CREATE DATABASE, DROP DATABASE or its RENAME, and keeps no lock.
-pub fn check(statement: &sys::Node, text: &CStr) -> Result<Plan> {
+pub fn check(statement: &sys::Node, text: &CStr) -> Result<DatabasePlan> {
     // SAFETY: one of these statements, which is copied.
-    guard::call(Plan::default(), |out, e| unsafe {
+    guard::call(DatabasePlan::default(), |out, e| unsafe {
         sys::pgr_shim_check_database_statement(statement, text.as_ptr(), out, e)
     })
 }
@@ -68,13 +68,13 @@ pub fn with_template<'a>(statement: &'a sys::CreatedbStmt, name: &CStr) -> Resul
 }
 
 /// Makes the checks of another member's CREATE DATABASE. The transaction survives an error.
-pub fn check_create(text: &CStr, plan: Plan) -> Result<()> {
+pub fn check_create(text: &CStr, plan: DatabasePlan) -> Result<()> {
     // SAFETY: a result of `text`; in a transaction.
     guard::call0(|e| unsafe { sys::pgr_shim_check_created_database(text.as_ptr(), plan, e) })
 }
 
 /// Creates a database. None may have its OID.
-pub fn create(text: &CStr, plan: Plan) -> Result<()> {
+pub fn create(text: &CStr, plan: DatabasePlan) -> Result<()> {
     // SAFETY: as above.
     guard::call0(|e| unsafe { sys::pgr_shim_create_database(text.as_ptr(), plan, e) })
 }

@@ -162,7 +162,7 @@ pub fn await_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
 
 /// A row, as the heap is told of it.
 #[derive(Clone, Copy)]
-pub struct Place {
+pub struct HeapRow {
     /// Its position.
     pub tid: sys::ItemPointerData,
     /// The command that uses it.
@@ -171,7 +171,7 @@ pub struct Place {
 
 /// A copy of a row in the current memory context. `None` if the heap would refuse to lock this
 /// version, in FOR KEY SHARE or another mode.
-pub fn live_row(rel: Handle, place: Place, is_key_share: bool) -> Result<Option<Tuple>> {
+pub fn live_row(rel: Handle, place: HeapRow, is_key_share: bool) -> Result<Option<Tuple>> {
     // SAFETY: an open relation, and a position that the caller of the heap has found in it.
     let copy = guard::call(std::ptr::null_mut(), |out, e| unsafe {
         sys::pgr_shim_live_row(

@@ -4,7 +4,7 @@ use super::guard::{self, Result};
 use super::heap::{PerRow, Slot};
 use super::relation::{self, Handle};
 use super::{list, sys, tuple};
-use pgr_core::row::computed::{Place, Shape};
+use pgr_core::row::computed::{Shape, ValuePositions};
 use pgr_core::row::layout::{Attr, Span, Writer};
 use pgr_core::writeset::hash::Digest;
 use std::ffi::c_int;
@@ -206,7 +206,7 @@ pub fn has_prefixes(index: Handle) -> Result<bool> {
 
 /// An open index, and how entries are inserted into it.
 #[derive(Clone, Copy, Debug)]
-pub struct Target {
+pub struct TargetIndex {
     /// The open table of the index.
     pub heap: Handle,
     /// The open index.
@@ -219,7 +219,7 @@ pub struct Target {
     pub unchanged: bool,
 }
 
-impl Target {
+impl TargetIndex {
     /// Inserts index entries for the rows in these slots. The heap has the rows already. `computed`
     /// has values for each row, if the index has expressions or a predicate.
     pub fn insert(&self, rows: &[Slot], computed: Option<&[Computed<'_>]>) -> Result<()> {
@@ -392,7 +392,7 @@ impl RowValues {
 
     /// The values that belong to one index.
     #[must_use]
-    pub fn of(&self, place: Place) -> Computed<'_> {
+    pub fn of(&self, place: ValuePositions) -> Computed<'_> {
         let range = place.first..place.first + place.count;
         Computed {
             values: &self.values[range.clone()],

@@ -92,7 +92,7 @@ pub type Node = sys::PgrNode;
 /// A column of an INSERT that is just the next value of a sequence.
 pub type Serial = sys::PgrSerial;
 /// A row that a node will lock, insert, update or delete.
-pub type Target = sys::PgrTarget;
+pub type TargetRow = sys::PgrTarget;
 
 impl Node {
     /// Its serial columns.
@@ -123,7 +123,7 @@ impl Node {
     }
 }
 
-impl Target {
+impl TargetRow {
     /// The table, which the query keeps open.
     #[must_use]
     pub fn table(&self) -> Handle {
@@ -184,9 +184,9 @@ impl Rows {
     }
 
     /// What the node will do with a row.
-    pub fn targets(&self, row: Tuple) -> Result<SmallVec<[Target; 1]>> {
+    pub fn targets(&self, row: Tuple) -> Result<SmallVec<[TargetRow; 1]>> {
         // SAFETY: all bytes 0 are a valid target, which the shim replaces.
-        let mut all: [Target; TARGETS_MAX] = unsafe { std::mem::zeroed() };
+        let mut all: [TargetRow; TARGETS_MAX] = unsafe { std::mem::zeroed() };
         // SAFETY: a row that `read` has made, and an array of this size.
         let count = guard::call(0, |out, e| unsafe {
             let room = TARGETS_MAX as c_int;
@@ -200,7 +200,7 @@ impl Rows {
     /// called again.
     pub fn new_version(
         &self,
-        target: &Target,
+        target: &TargetRow,
         old: Option<Tuple>,
         (open, values): (&[Serial], &[i64]),
     ) -> Result<Tuple> {

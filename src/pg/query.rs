@@ -5,7 +5,7 @@ use super::sys;
 use super::text::c_string;
 use std::ffi::{CStr, c_int};
 
-pub use sys::PqMark as Mark;
+pub use sys::PqMark as OutputMark;
 pub use sys::StringInfoData as Message;
 
 /// Runs a statement that changes the system's own objects, in the current transaction.
@@ -91,14 +91,14 @@ pub fn append(to: &mut Message, bytes: &[u8]) -> Result<()> {
 
 /// The current position in the output to the client.
 #[must_use]
-pub fn mark() -> Mark {
+pub fn mark() -> OutputMark {
     // SAFETY: reads the state of this process.
     unsafe { sys::pq_mark() }
 }
 
 /// Drops the output since `mark`. Returns false if a part of it has been sent already.
 #[must_use]
-pub fn take_back(mark: Mark) -> bool {
+pub fn take_back(mark: OutputMark) -> bool {
     // SAFETY: `mark` is a position in this process's output.
     unsafe { sys::pq_take_back(mark) }
 }

@@ -8,14 +8,19 @@ use super::sys;
 use std::ffi::c_int;
 
 /// An index search for rows by equality. It stays open for the next search.
-pub struct Search {
+pub struct EqualityScan {
     scan: sys::IndexScanDesc,
     keys: Vec<sys::ScanKeyData>,
 }
 
-impl Search {
+impl EqualityScan {
     /// Begins a search in `index` of `heap`. Both must stay open as long as the search.
-    pub fn begin(heap: Handle, index: Handle, nkeys: usize, snapshot: Snapshot) -> Result<Search> {
+    pub fn begin(
+        heap: Handle,
+        index: Handle,
+        nkeys: usize,
+        snapshot: Snapshot,
+    ) -> Result<EqualityScan> {
         let mut keys = Vec::with_capacity(nkeys);
         for column in 0..nkeys {
             let (strategy, function) = relation::index_search(index, column)?;
@@ -47,7 +52,7 @@ impl Search {
                 e,
             )
         })?;
-        Ok(Search { scan, keys })
+        Ok(EqualityScan { scan, keys })
     }
 
     /// Finds a row with these values, as `snapshot` shows it, and puts it into a buffered slot.
@@ -81,8 +86,8 @@ impl Search {
         Ok(found)
     }
 
-    /// Finds the next row after [`Search::find`]. The values and the snapshot of that call must
-    /// still exist.
+    /// Finds the next row after [`EqualityScan::find`]. The values and the snapshot of that call
+    /// must still exist.
     pub fn next(&mut self, slot: Slot) -> Result<bool> {
         let mut found = false;
         // SAFETY: the scan is open, the slot alive.
@@ -119,7 +124,7 @@ pub struct Finger(*mut sys::PgrFinger);
 
 impl Finger {
     /// Prepares searches in `index` of `heap`, which must both stay open. `None` if this index
-    /// needs a [`Search`].
+    /// needs an [`EqualityScan`].
     pub fn new(heap: Handle, index: Handle) -> Result<Option<Finger>> {
         if relation::form(index).relam != sys::BTREE_AM_OID {
             return Ok(None);
@@ -133,7 +138,7 @@ impl Finger {
     }
 
     /// Finds the row with these values, as `snapshot` shows it, and puts it into a buffered slot.
-    /// `None` if only a [`Search`] can tell whether there is one.
+    /// `None` if only an [`EqualityScan`] can tell whether there is one.
     pub fn find(
         &mut self,
         values: &[Option<sys::Datum>],

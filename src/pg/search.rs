@@ -47,7 +47,7 @@ pub struct Searched<'a> {
 
 /// What an index scan searches for.
 #[derive(Clone, Debug)]
-pub struct Search<'a> {
+pub struct ScanConditions<'a> {
     /// Allowed values of the leading columns that are compared for equality.
     pub columns: Vec<Searched<'a>>,
     /// Range of the next column as integers, both ends included. `None` if it has no bounds, or is
@@ -64,7 +64,7 @@ pub fn integers(index: Handle, column: usize) -> Option<Image> {
 
 /// Examines what an index scan searches for. The result lies in the current memory context. `None`
 /// if the scan can't find anything, because it compares with null or with values out of range.
-pub fn searched<'a>(index: Handle, keys: ScanKeys) -> Result<Option<Search<'a>>> {
+pub fn searched<'a>(index: Handle, keys: ScanKeys) -> Result<Option<ScanConditions<'a>>> {
     let none = sys::PgrSearched {
         values: std::ptr::null_mut(),
         n: 0,
@@ -95,7 +95,7 @@ pub fn searched<'a>(index: Handle, keys: ScanKeys) -> Result<Option<Search<'a>>>
         values: unsafe { std::slice::from_raw_parts(s.values, s.n as usize) },
         hash: (!s.hash.is_null()).then_some(HashProc(s.hash)),
     };
-    Ok(Some(Search {
+    Ok(Some(ScanConditions {
         columns: out[..count as usize].iter().map(column).collect(),
         range: range.bounded.then_some((range.low, range.high)),
     }))

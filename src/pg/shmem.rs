@@ -30,8 +30,8 @@ pub struct Server {
     /// PID of the backend that gives a new group the server's databases; 0 for none. Claimed and
     /// released by compare-and-swap.
     pub founder_pid: AtomicU32,
-    /// Progress of START REPLICATION, a `starting::Stage`. Moved by compare-and-swap: by the owner
-    /// of `command_pid` up to `Closed`, then by the coordinator.
+    /// Progress of START REPLICATION, a `starting::StartStage`. Moved by compare-and-swap: by the
+    /// owner of `command_pid` up to `Closed`, then by the coordinator.
     pub start_stage: AtomicU32,
     /// Database that START REPLICATION is for. Written by the owner of `command_pid`.
     pub start_database: AtomicU32,

@@ -6,7 +6,7 @@ use super::text::c_string;
 use super::xact_log::leader_slot;
 use super::{shmem, sys, transaction};
 use pgr_core::limits::EXPORTS_MAX;
-use pgr_core::shmem::exports::Source;
+use pgr_core::shmem::exports::SourceTransaction;
 use std::ffi::{CStr, c_char};
 use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,15 +24,15 @@ pub fn take() -> Result<Snapshot> {
 
 /// The current transaction, as importers see it.
 #[must_use]
-pub fn source() -> Source {
-    Source {
+pub fn source() -> SourceTransaction {
+    SourceTransaction {
         isolation: transaction::isolation(),
         is_read_only: transaction::is_read_only(),
     }
 }
 
 /// Exports a snapshot until the end of this transaction. Returns the name of its file.
-pub fn export(snapshot: Snapshot, source: Source) -> Result<String> {
+pub fn export(snapshot: Snapshot, source: SourceTransaction) -> Result<String> {
     let isolation = source.isolation.into();
     // SAFETY: a live snapshot, which is copied.
     let name = guard::call(ptr::null(), |out, e| unsafe {

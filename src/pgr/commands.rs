@@ -6,7 +6,7 @@ use crate::console::{print_report, programs, progress};
 use crate::environment::wrong;
 use crate::members::Entry;
 use crate::new_member::{self, Request};
-use crate::target::Target;
+use crate::target::TargetServer;
 use crate::{demo, diagnostics, drain, health, interrupt, log, moving, restart, shrink, wait};
 use local_group::server::StopMode;
 use local_group::{LocalGroup, Result, UpOptions, status, verify};
@@ -165,8 +165,8 @@ pub fn run(command: Command) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn target(server: OneServer) -> Result<Target> {
-    Target::new(server.dir, server.connection.as_deref())
+fn target(server: OneServer) -> Result<TargetServer> {
+    TargetServer::new(server.dir, server.connection.as_deref())
 }
 
 /// The group of `pgr up`, if the user has named one.
@@ -184,7 +184,7 @@ fn folder(group: &AnyGroup) -> Result<Option<LocalGroup>> {
 }
 
 fn enter(dir: Option<PathBuf>, connection: Option<String>) -> Result<Entry> {
-    Entry::open(&Target::with_password(dir, connection.as_deref())?)
+    Entry::open(&TargetServer::with_password(dir, connection.as_deref())?)
 }
 
 fn request(from: String, data: PathBuf, listen: String, server: NewServer) -> Request {

@@ -6,7 +6,7 @@ use crate::environment::{self, wrong};
 use crate::members::Entry;
 use crate::new_member::during;
 use crate::status::print_table;
-use crate::target::Target;
+use crate::target::TargetServer;
 use local_group::Result;
 use local_group::libpq::{Connection, Row};
 use pgr_core::datadir::configuration::File;
@@ -53,7 +53,7 @@ pub fn run(action: ConfigAction) -> Result<()> {
 }
 
 fn open(server: OneServer) -> Result<Connection> {
-    let target = Target::with_password(server.dir, server.connection.as_deref())?;
+    let target = TargetServer::with_password(server.dir, server.connection.as_deref())?;
     Ok(Entry::open(&target)?.session)
 }
 

@@ -2,7 +2,7 @@
 
 use crate::new_member::during;
 use crate::report::{Member, Report};
-use crate::target::{Answer, Target};
+use crate::target::{Answer, TargetServer};
 use crate::{interrupt, wait};
 use local_group::Result;
 use local_group::libpq::Connection;
@@ -32,15 +32,16 @@ enum Handover {
 /// Ends when the member can be stopped. After a failure or a signal it is in service as before.
 ///
 /// The drain is then left to [`interrupt::undo`] and to signals, until [`interrupt::settle`].
-pub fn drain(target: &Target, grace: Duration, timeout: Duration, force: bool) -> Result<()> {
+pub fn drain(target: &TargetServer, grace: Duration, timeout: Duration, force: bool) -> Result<()> {
     let (begun, target) = (Instant::now(), target.clone().in_one_session());
     let left = || timeout.saturating_sub(begun.elapsed());
     let spare = move |session: &mut Connection| match Report::ask(session)? {
         report if force || others_are_a_majority(&report) => Ok(report),
         _ => Err(NO_MAJORITY.into()),
     };
-    let await_turn =
-        |target: &Target| wait::until(target, left(), spare).map_err(during("checking the group"));
+    let await_turn = |target: &TargetServer| {
+        wait::until(target, left(), spare).map_err(during("checking the group"))
+    };
     let report = await_turn(&target)?;
     let (id, was_drained) = (report.member_id, report.state.starts_with("drain"));
     if !has_duties(&report) {
@@ -105,13 +106,13 @@ fn handover(report: &Report, force: bool, was_drained: bool) -> Answer<Handover>
     }
 }
 
-pub fn undo(target: &Target) -> Result<()> {
+pub fn undo(target: &TargetServer) -> Result<()> {
     wait::until(target, Duration::ZERO, |session| set(session, "DEFAULT"))
         .map_err(during("ending the drain"))
 }
 
 /// Hands over as much as a short time allows, if there is somebody to take it.
-pub fn before_stop(target: &Target) -> Answer<()> {
+pub fn before_stop(target: &TargetServer) -> Answer<()> {
     let (target, (sender, outcome)) = (target.clone(), mpsc::channel());
     let hand_over = move || {
         let is_useful = |session: &mut Connection| {
@@ -164,7 +165,7 @@ fn set(session: &mut Connection, value: &str) -> Answer<()> {
 }
 
 /// Waits for those that are open now. A pool may begin new ones for ever.
-fn await_transactions(target: &Target, timeout: Duration) -> Answer<()> {
+fn await_transactions(target: &TargetServer, timeout: Duration) -> Answer<()> {
     let open = |session: &mut Connection| {
         let rows = (session.hide_other_members())
             .and_then(|()| session.query(TRANSACTIONS))

@@ -5,7 +5,7 @@ use super::http::{self, Response};
 use super::members::Ways;
 use super::report::Report;
 use super::survey::Survey;
-use super::target::Target;
+use super::target::TargetServer;
 use super::{metrics, page};
 use local_group::libpq::{self, Connection};
 use local_group::{LocalGroupError, Result};
@@ -40,7 +40,7 @@ const METRICS: &str = "/metrics";
 
 /// Answers HTTP requests on an address until the process ends.
 pub fn serve(address: &str, connection: &str) -> Result<()> {
-    let (target, listener) = (Target::new(None, Some(connection))?, listen(address)?);
+    let (target, listener) = (TargetServer::new(None, Some(connection))?, listen(address)?);
     let bound = listener
         .local_addr()
         .map_err(|e| LocalGroupError::new("listening", e))?;
@@ -53,7 +53,7 @@ pub fn listen(address: &str) -> Result<TcpListener> {
         .map_err(|e| LocalGroupError::new(format!("listening on {address}"), e))
 }
 
-pub fn answer(listener: &TcpListener, mut target: Target) -> ! {
+pub fn answer(listener: &TcpListener, mut target: TargetServer) -> ! {
     target.conninfo = (target.conninfo)
         .with("connect_timeout", TIMEOUT.as_secs())
         .with("tcp_user_timeout", TIMEOUT.as_millis())
@@ -96,13 +96,13 @@ fn is_copying(server: &mut Connection) -> bool {
 
 /// The member that is asked. The connection is kept.
 struct Member {
-    target: Target,
+    target: TargetServer,
     client: Option<Connection>,
 }
 
 impl Member {
     /// Starts a thread that answers requests one after the other.
-    fn spawn(target: Target) -> mpsc::SyncSender<(String, mpsc::Sender<Response>)> {
+    fn spawn(target: TargetServer) -> mpsc::SyncSender<(String, mpsc::Sender<Response>)> {
         let mut member = Member {
             target,
             client: None,

@@ -3,7 +3,7 @@
 use super::connect::connect_by;
 use super::new_member::during;
 use super::report::{Member, Report};
-use super::target::{Answer, Target};
+use super::target::{Answer, TargetServer};
 use local_group::libpq::{Connection, Conninfo};
 use local_group::verify::Members;
 use local_group::{LocalGroupError, Result};
@@ -19,7 +19,7 @@ pub struct Entry {
 
 impl Entry {
     /// On a terminal, this asks for a password that is missing.
-    pub fn open(target: &Target) -> Result<Entry> {
+    pub fn open(target: &TargetServer) -> Result<Entry> {
         let entrance = target.entrance().map_err(during("connecting"))?;
         let session = connect_by(&entrance, Connection::open_at_once)?;
         let ways = Ways::of(target, &session);
@@ -53,7 +53,7 @@ impl From<&Connection> for Ways {
 }
 
 impl Ways {
-    pub fn of(target: &Target, session: &Connection) -> Ways {
+    pub fn of(target: &TargetServer, session: &Connection) -> Ways {
         let mut ways = Ways::from(session);
         // The way to a data directory's server drops the user's demands on TLS. Others keep them.
         if target.is_local() {

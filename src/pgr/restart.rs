@@ -12,7 +12,7 @@ use crate::new_member::during;
 use crate::report::{Member, Report};
 use crate::status::TIMEOUT;
 use crate::survey::Configuration;
-use crate::target::{Answer, RESTART, SUPERVISED, Target};
+use crate::target::{Answer, RESTART, SUPERVISED, TargetServer};
 use crate::{drain, interrupt, wait};
 use local_group::libpq::{Connection, Conninfo};
 use local_group::{LocalGroupError, Result};
@@ -31,7 +31,7 @@ struct Ready {
 pub fn restart(flags: &Restart) -> Result<()> {
     interrupt::watch()?;
     let target =
-        Target::with_password(flags.server.dir.clone(), flags.server.connection.as_deref())?;
+        TargetServer::with_password(flags.server.dir.clone(), flags.server.connection.as_deref())?;
     let turns = plan(&target, flags)?;
     for (id, member) in &turns {
         take_turn(*id, member, flags)
@@ -42,7 +42,7 @@ pub fn restart(flags: &Restart) -> Result<()> {
 }
 
 /// Checks all members before it touches one. Returns those to restart, in their order.
-fn plan(target: &Target, flags: &Restart) -> Result<Vec<(u16, Target)>> {
+fn plan(target: &TargetServer, flags: &Restart) -> Result<Vec<(u16, TargetServer)>> {
     let step = "checking the group";
     let Entry { mut session, ways } = Entry::open(target)?;
     let report = Report::ask(&mut session).map_err(during(step))?;
@@ -73,7 +73,7 @@ fn plan(target: &Target, flags: &Restart) -> Result<Vec<(u16, Target)>> {
         let way = match member.id == report.member_id && target.is_local() {
             true => target.clone(),
             // The user may have named a balancer, which leads elsewhere the next time.
-            false => Target::at(members::look(&ways.like, member).unwrap_or(ready.server)),
+            false => TargetServer::at(members::look(&ways.like, member).unwrap_or(ready.server)),
         };
         (member.id, way.of_member(member.id).in_one_session())
     };
@@ -108,7 +108,7 @@ fn check(session: &mut Connection, report: &Report) -> Answer<Ready> {
     })
 }
 
-fn take_turn(id: u16, member: &Target, flags: &Restart) -> Result<()> {
+fn take_turn(id: u16, member: &TargetServer, flags: &Restart) -> Result<()> {
     let [grace, timeout] = [flags.grace, flags.timeout].map(Duration::from_secs);
     let force = flags.force;
     drain::drain(member, grace, timeout.min(DRAIN_TIMEOUT), force)?;

@@ -4,7 +4,7 @@ use crate::connect::alter_at;
 use crate::environment::wrong;
 use crate::new_member::during;
 use crate::report::{Member, Report};
-use crate::target::{Answer, Target};
+use crate::target::{Answer, TargetServer};
 use crate::{members, peers, wait};
 use local_group::Result;
 use local_group::libpq::Connection;
@@ -19,7 +19,7 @@ pub fn shrink(peers: &str, connection: Option<&str>) -> Result<()> {
     let first = peers
         .first()
         .ok_or_else(|| wrong("--peers", "at least one must stay"))?;
-    let target = Target::on_host(&first.host, connection)?;
+    let target = TargetServer::on_host(&first.host, connection)?;
     let mut gone = None;
     loop {
         let peers = peers.clone();

@@ -25,20 +25,20 @@ pub const SUPERVISED: &str = "pgr.supervised";
 pub type Answer<T> = std::result::Result<T, String>;
 
 #[derive(Clone)]
-pub struct Target {
+pub struct TargetServer {
     pub conninfo: Conninfo,
     /// Its password is that of `POSTGRES_PASSWORD`, whose file may change.
     follows_password: bool,
     data: Option<PathBuf>,
     /// The member that must answer. A balancer may lead to another one each time.
     member: Option<u16>,
-    /// The session that all clones share, after [`Target::in_one_session`].
+    /// The session that all clones share, after [`TargetServer::in_one_session`].
     session: Option<Arc<Mutex<Kept>>>,
 }
 
-impl Target {
+impl TargetServer {
     /// With a data directory, the connection string only says who connects.
-    pub fn new(data: Option<PathBuf>, connection: Option<&str>) -> Result<Target> {
+    pub fn new(data: Option<PathBuf>, connection: Option<&str>) -> Result<TargetServer> {
         let data = match (data, connection) {
             (None, None) => environment::plain("PGDATA")?.map(PathBuf::from),
             (data, _) => data,
@@ -55,21 +55,21 @@ impl Target {
                 conninfo = conninfo.with("password", password);
             }
         }
-        Ok(Target {
+        Ok(TargetServer {
             data,
             // A pipe can be read only once.
             follows_password: connection.is_none()
                 && environment::plain("POSTGRES_PASSWORD_FILE")?
                     .is_some_and(|file| Path::new(&file).is_file()),
-            ..Target::at(conninfo)
+            ..TargetServer::at(conninfo)
         })
     }
 
     /// Makes a target as `new` does, but `POSTGRES_PASSWORD` also completes a connection string
     /// that names the superuser and no host. A container has that variable, and other members ask
     /// for a password.
-    pub fn with_password(data: Option<PathBuf>, connection: Option<&str>) -> Result<Target> {
-        let mut target = Target::new(data, connection)?;
+    pub fn with_password(data: Option<PathBuf>, connection: Option<&str>) -> Result<TargetServer> {
+        let mut target = TargetServer::new(data, connection)?;
         if target.conninfo.get("user") == Some(&environment::superuser()?)
             && ["host", "hostaddr", "service", "passfile"]
                 .iter()
@@ -84,8 +84,8 @@ impl Target {
         Ok(target)
     }
 
-    pub fn at(conninfo: Conninfo) -> Target {
-        Target {
+    pub fn at(conninfo: Conninfo) -> TargetServer {
+        TargetServer {
             conninfo,
             follows_password: false,
             data: None,
@@ -94,17 +94,17 @@ impl Target {
         }
     }
 
-    /// Lets [`Target::open`] fail unless it reaches the member with this number.
-    pub fn of_member(self, id: u16) -> Target {
+    /// Lets [`TargetServer::open`] fail unless it reaches the member with this number.
+    pub fn of_member(self, id: u16) -> TargetServer {
         let member = Some(id);
-        Target { member, ..self }
+        TargetServer { member, ..self }
     }
 
     /// Lets all who poll this target share one session. A balancer keeps the sessions of a drained
     /// member, but gives it no new one.
-    pub fn in_one_session(self) -> Target {
+    pub fn in_one_session(self) -> TargetServer {
         let session = Some(self.session());
-        Target { session, ..self }
+        TargetServer { session, ..self }
     }
 
     /// The shared session, or else one for the caller alone.
@@ -118,12 +118,12 @@ impl Target {
     }
 
     /// The server of a connection string, or else the one on this host.
-    pub fn on_host(host: &str, connection: Option<&str>) -> Result<Target> {
-        let mut conninfo = Target::new(None, connection)?.conninfo;
+    pub fn on_host(host: &str, connection: Option<&str>) -> Result<TargetServer> {
+        let mut conninfo = TargetServer::new(None, connection)?.conninfo;
         if connection.is_none() {
             conninfo = conninfo.with("host", host);
         }
-        Ok(Target::at(conninfo))
+        Ok(TargetServer::at(conninfo))
     }
 
     /// Who connects, with the password as it is now. A file that only root reads keeps its first

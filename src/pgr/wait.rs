@@ -1,7 +1,7 @@
 //! `pgr wait`: ends when a member is online.
 
 use crate::report::Report;
-use crate::target::{Answer, Target};
+use crate::target::{Answer, TargetServer};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
 use std::sync::{PoisonError, mpsc};
@@ -12,7 +12,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_ANSWER: Duration = Duration::from_secs(10);
 
 /// Waits until the member is online, and knows so many members in service.
-pub fn wait(target: &Target, members: usize, timeout: Duration) -> Result<()> {
+pub fn wait(target: &TargetServer, members: usize, timeout: Duration) -> Result<()> {
     let is_ready = move |session: &mut Connection| {
         let report = online(session)?;
         match report.others_in_service().count() + 1 {
@@ -40,7 +40,7 @@ pub fn online(session: &mut Connection) -> Answer<Report> {
 /// Asks until the answer is good, or returns the last bad one. A thread asks, because a server that
 /// stands still enforces no timeout.
 pub fn until<T: Send + 'static>(
-    target: &Target,
+    target: &TargetServer,
     timeout: Duration,
     ask: impl Fn(&mut Connection) -> Answer<T> + Send + 'static,
 ) -> Answer<T> {

@@ -6,10 +6,10 @@ use crate::pg::decoding::{self, Reader};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{latch, shmem};
-use pgr_core::failover::mark::Mark;
+use pgr_core::failover::mark::SlotMark;
 use pgr_core::failover::position::{Lsn, Reading};
 use pgr_core::failover::registry::{NO_TWO_PHASE, Slot};
-use pgr_core::failover::wal::{Place, Search};
+use pgr_core::failover::wal::{WalPoint, WalSearch};
 use pgr_core::ids::Gid;
 use pgr_core::shmem::SlotNo;
 use pgr_core::shmem::failover::FailoverSlots;
@@ -113,11 +113,11 @@ pub fn is_used(local: &LocalSlot) -> bool {
 }
 
 /// The mark of a slot, if it is a copy of one of this server's group.
-pub fn mark(local: &LocalSlot) -> Result<Option<Mark>> {
+pub fn mark(local: &LocalSlot) -> Result<Option<SlotMark>> {
     if !local.failover || !is_member() {
         return Ok(None);
     }
-    let mark = Mark::read(&local.folder()).map_err(|e| {
+    let mark = SlotMark::read(&local.folder()).map_err(|e| {
         let message = format!(
             "could not read the mark of replication slot \"{}\": {e}",
             local.title()
@@ -129,7 +129,7 @@ pub fn mark(local: &LocalSlot) -> Result<Option<Mark>> {
 }
 
 /// Marks the acquired slot.
-pub fn set_mark(local: &LocalSlot, mark: Mark) -> Result<()> {
+pub fn set_mark(local: &LocalSlot, mark: SlotMark) -> Result<()> {
     mark.write(&local.folder()).map_err(|e| {
         let message = format!("could not mark replication slot \"{}\": {e}", local.title());
         PgError::new("58030", message)
@@ -150,7 +150,7 @@ pub fn label(xid: u32, gid: Gid) -> Result<()> {
     decoding::label(xid, shmem::group().id(), gid)
 }
 
-fn search(local: &LocalSlot, from: Lsn, mut search: Search) -> Result<Place> {
+fn search(local: &LocalSlot, from: Lsn, mut search: WalSearch) -> Result<WalPoint> {
     let logged = flush()?;
     let (group, flushed) = (shmem::group().id(), decoding::flushed());
     if from < flushed {
@@ -171,24 +171,30 @@ fn search(local: &LocalSlot, from: Lsn, mut search: Search) -> Result<Place> {
 /// The last GID before the output of the acquired slot.
 pub fn first_gid(local: &LocalSlot) -> Result<Gid> {
     // A commit record may lie before that output, and not have passed its turn yet.
-    let before = Search::new(Gid::ZERO, Gid::ZERO, local.confirmed_lsn);
+    let before = WalSearch::new(Gid::ZERO, Gid::ZERO, local.confirmed_lsn);
     Ok(search(local, local.restart_lsn, before)?.gid)
 }
 
-/// Where the output of the acquired slot starts; see [`Search::new`]. That is never before its own.
-pub fn locate(local: &LocalSlot, consumed: Gid, confirmed: Gid, not_before: Lsn) -> Result<Place> {
+/// Where the output of the acquired slot starts; see [`WalSearch::new`]. That is never before its
+/// own.
+pub fn locate(
+    local: &LocalSlot,
+    consumed: Gid,
+    confirmed: Gid,
+    not_before: Lsn,
+) -> Result<WalPoint> {
     let from = not_before.max(local.confirmed_lsn);
-    search(local, from, Search::new(consumed, confirmed, from))
+    search(local, from, WalSearch::new(consumed, confirmed, from))
 }
 
 /// Whether a copy differs from its slot in what it decodes at PREPARE.
 #[must_use]
-pub fn lags_in_two_phase(local: &LocalSlot, mark: Mark, slot: &Slot) -> bool {
+pub fn lags_in_two_phase(local: &LocalSlot, mark: SlotMark, slot: &Slot) -> bool {
     mark.two_phase != slot.two_phase || local.two_phase != (slot.two_phase != NO_TWO_PHASE)
 }
 
 /// Lets the acquired copy decode at PREPARE what its slot does. It must do that before it moves.
-pub fn follow_two_phase(local: &LocalSlot, mark: Mark, slot: &Slot) -> Result<()> {
+pub fn follow_two_phase(local: &LocalSlot, mark: SlotMark, slot: &Slot) -> Result<()> {
     if !lags_in_two_phase(local, mark, slot) {
         return Ok(());
     }
@@ -199,5 +205,5 @@ pub fn follow_two_phase(local: &LocalSlot, mark: Mark, slot: &Slot) -> Result<()
         from if from < mark.since => Some(local.restart_lsn),
         from => Some(locate(local, from, from, 0)?.lsn),
     })?;
-    set_mark(local, Mark { two_phase, ..mark })
+    set_mark(local, SlotMark { two_phase, ..mark })
 }

@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 /// Progress of START REPLICATION (`Server::start_stage`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
-pub enum Stage {
+pub enum StartStage {
     /// START REPLICATION is not running.
     None = 0,
     /// New transactions of the database are captured. They commit without a group.
@@ -36,12 +36,12 @@ thread_local! {
 
 /// Progress of START REPLICATION.
 #[must_use]
-pub fn stage() -> Stage {
+pub fn stage() -> StartStage {
     match shmem::server().start_stage.load(Ordering::SeqCst) {
-        0 => Stage::None,
-        1 => Stage::Capturing,
-        2 => Stage::Closed,
-        3 => Stage::Forming,
+        0 => StartStage::None,
+        1 => StartStage::Capturing,
+        2 => StartStage::Closed,
+        3 => StartStage::Forming,
         other => unreachable!("no stage of START REPLICATION is {other}"),
     }
 }
@@ -69,7 +69,7 @@ impl Starting {
         let server = shmem::server();
         server.start_database.store(database, Ordering::SeqCst);
         assert!(
-            step(Stage::None, Stage::Capturing),
+            step(StartStage::None, StartStage::Capturing),
             "the claim's owner is alone"
         );
         tell_all();
@@ -79,7 +79,7 @@ impl Starting {
     /// Makes commits wait for the group. Returns when all commits without a group have ended.
     pub fn close(&self) -> Result<()> {
         assert!(
-            step(Stage::Capturing, Stage::Closed),
+            step(StartStage::Capturing, StartStage::Closed),
             "the claim's owner is alone"
         );
         let slots = shmem::shared().slots();
@@ -103,7 +103,7 @@ impl Drop for Starting {
 /// Withdraws START, unless the coordinator has taken it over. Only the session with the claim may
 /// call this.
 fn withdraw() {
-    if step(Stage::Capturing, Stage::None) || step(Stage::Closed, Stage::None) {
+    if step(StartStage::Capturing, StartStage::None) || step(StartStage::Closed, StartStage::None) {
         shmem::server().start_database.store(0, Ordering::SeqCst);
         tell_all();
     }
@@ -122,25 +122,25 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
 /// Lets the coordinator take START over. Returns false if it was withdrawn.
 #[must_use]
 pub fn take() -> bool {
-    step(Stage::Closed, Stage::Forming)
+    step(StartStage::Closed, StartStage::Forming)
 }
 
 /// Ends START, after the coordinator has formed the group or removed all traces of it.
 pub fn end() {
-    if stage() == Stage::Forming {
+    if stage() == StartStage::Forming {
         // Other processes read these variables in the opposite order. So they always find the
         // database in at least one place.
         let server = shmem::server();
         server.start_database.store(0, Ordering::SeqCst);
         assert!(
-            step(Stage::Forming, Stage::None),
+            step(StartStage::Forming, StartStage::None),
             "the coordinator is alone"
         );
         tell_all();
     }
 }
 
-fn step(from: Stage, to: Stage) -> bool {
+fn step(from: StartStage, to: StartStage) -> bool {
     shmem::server()
         .start_stage
         .compare_exchange(from as u32, to as u32, Ordering::SeqCst, Ordering::SeqCst)

@@ -199,7 +199,7 @@ fn role_name(oid: u32) -> Result<Vec<u8>> {
 
 /// Runs PostgreSQL's checks. It waits for sessions without the lock of their database, because no
 /// helper could start there meanwhile.
-fn check(node: &sys::Node, text: &CStr) -> Result<pg::Plan> {
+fn check(node: &sys::Node, text: &CStr) -> Result<pg::DatabasePlan> {
     let mut first_met = None;
     loop {
         match pg::check(node, text) {
@@ -226,7 +226,7 @@ fn plan(statement: Statement<'_>, node: &sys::Node, text: &CStr) -> Result<Optio
         }
         _ => node,
     };
-    let pg::Plan {
+    let pg::DatabasePlan {
         database,
         template_id: template,
         owner,

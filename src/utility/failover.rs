@@ -13,7 +13,7 @@ use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, failover};
 use crate::worker::inquiry::{self, Poll, Silence};
 use crate::worker::{abort_request, barrier, errors};
-use pgr_core::failover::mark::Mark;
+use pgr_core::failover::mark::SlotMark;
 use pgr_core::failover::position::{self, Lsn};
 use pgr_core::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
 use pgr_core::failover::table_sync::{self, Presence};
@@ -276,10 +276,10 @@ pub fn created(lsn: Lsn) -> Result<u64> {
 }
 
 /// Gives an announced slot the position of the acquired one.
-fn finish(local: &LocalSlot, id: Gid) -> Result<Mark> {
+fn finish(local: &LocalSlot, id: Gid) -> Result<SlotMark> {
     let since = failover::first_gid(local)?;
     let two_phase = if local.two_phase { since } else { NO_TWO_PHASE };
-    let mark = Mark {
+    let mark = SlotMark {
         group: shmem::group().id(),
         id,
         since,
@@ -314,7 +314,7 @@ fn finish(local: &LocalSlot, id: Gid) -> Result<Mark> {
 }
 
 /// Makes the acquired slot, which only this member has, one of the group.
-fn share(local: &LocalSlot) -> Result<Mark> {
+fn share(local: &LocalSlot) -> Result<SlotMark> {
     if local.two_phase {
         let message = format!("cannot let {} fail over", title(local.name.as_bytes()));
         return Err(PgError::new("0A000", message)

@@ -79,9 +79,9 @@ pub fn await_members(index: u32, built: bool) -> Result<()> {
             everywhere::delegate(Work::Build { table, index }, is_unique)?;
         }
         (true, true) => everywhere::await_maintenance_workers()?,
-        (false, false) if is_unique => await_answers(index, is_unique, Stage::Tried)?,
+        (false, false) if is_unique => await_answers(index, is_unique, IndexBuildStage::Tried)?,
         (false, false) => {}
-        (false, true) => await_answers(index, is_unique, Stage::Built)?,
+        (false, true) => await_answers(index, is_unique, IndexBuildStage::Built)?,
     }
     if built {
         // PostgreSQL releases the session's lock before this transaction commits.
@@ -107,7 +107,7 @@ pub(super) fn uniqueness(index: u32) -> Result<Option<bool>> {
 
 /// What a session waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum IndexBuildStage {
     /// The other members have tried to build the index. What makes them fail will make this session
     /// fail, too, unless its cause is there.
     Tried,
@@ -119,15 +119,15 @@ pub(super) enum Stage {
 
 /// Waits for the other members. After a question, the wait ends when the index is dropped, or
 /// another session has made it valid: then members no longer answer.
-pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result<()> {
+pub(super) fn await_answers(index: u32, is_unique: bool, stage: IndexBuildStage) -> Result<()> {
     let since = match stage {
-        Stage::Asked(gid) => gid,
-        Stage::Tried | Stage::Built => Gid::ZERO,
+        IndexBuildStage::Asked(gid) => gid,
+        IndexBuildStage::Tried | IndexBuildStage::Built => Gid::ZERO,
     };
     let subject = Subject::Index(membership::number(), index);
     let is_new = || rebuild::next_new(index - 1).map(|n| n.is_some_and(|n| n.index == index));
     let is_enough = |poll: &Poll| {
-        if let Some(error) = poll.objection().filter(|_| stage != Stage::Tried) {
+        if let Some(error) = poll.objection().filter(|_| stage != IndexBuildStage::Tried) {
             return Err(maintenance_workers::build_failed(
                 index,
                 error.member,
@@ -142,7 +142,7 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
             )
             .hint("REINDEX the index."));
         }
-        let is_over = matches!(stage, Stage::Asked(_)) && !is_new()?;
+        let is_over = matches!(stage, IndexBuildStage::Asked(_)) && !is_new()?;
         let members = others().len();
         rebuild::report_members(members, members.saturating_sub(poll.awaited.len()))?;
         match poll.awaited.first() {
@@ -156,7 +156,7 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
                 ))
                 .hint("REINDEX the index."))
             }
-            Some(first) if is_unique && stage == Stage::Built => Err(PgError::new(
+            Some(first) if is_unique && stage == IndexBuildStage::Built => Err(PgError::new(
                 "55000",
                 format!("member {first} joined the group while a unique index was built"),
             )

@@ -4,7 +4,7 @@
 //! build it, and keep what they have. REINDEX builds it here and then asks the others for it. If
 //! all have it, it becomes valid on all together.
 
-use super::index_builds::{Stage, await_answers, expect_answers, uniqueness};
+use super::index_builds::{IndexBuildStage, await_answers, expect_answers, uniqueness};
 use super::{everywhere, maintenance};
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
@@ -107,7 +107,7 @@ fn complete(index: u32, settles: bool) -> Result<()> {
     expect_answers();
     schema::index_wanted(index)?;
     next_transaction()?;
-    await_answers(index, is_unique, Stage::Asked(last_commit::gid()))?;
+    await_answers(index, is_unique, IndexBuildStage::Asked(last_commit::gid()))?;
     let is_valid = scope::within(Scope::Schema, || rebuild::make_valid(index, settles))?;
     next_transaction()?;
     is_valid

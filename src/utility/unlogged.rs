@@ -10,7 +10,7 @@
 //! lose.
 
 use crate::capture::scope::{self, Scope};
-use crate::capture::unlogged::{self, Remote, Source};
+use crate::capture::unlogged::{self, Remote, RowsSource};
 use crate::capture::{obstacles, transaction};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
@@ -63,7 +63,7 @@ pub fn before_rewrite(old: Heap, new: Handle) -> Result<()> {
     };
     if others_have_rows && is_unlogged(new) {
         check_release(oid)?;
-        unlogged::record(oid, Vec::new(), Source::Sending(relation::oid(new)));
+        unlogged::record(oid, Vec::new(), RowsSource::Sending(relation::oid(new)));
     }
     Ok(())
 }
@@ -113,7 +113,7 @@ pub fn after_rewrite(old: Handle, new: Handle) -> Result<()> {
     unlogged::record(
         oid,
         rows,
-        Source::Rewrite {
+        RowsSource::Rewrite {
             changes_persistence,
         },
     );
@@ -130,10 +130,10 @@ pub fn before_commit() -> Result<()> {
     } in unlogged::take()
     {
         match source {
-            Source::Rewrite {
+            RowsSource::Rewrite {
                 changes_persistence: true,
             } => obstacles::check_foreign_keys(table)?,
-            Source::Answers => {
+            RowsSource::Answers => {
                 transaction::enter()?;
                 transaction::add_key(unlogged::key(
                     table,
@@ -150,7 +150,7 @@ pub fn before_commit() -> Result<()> {
                 }
                 latch::stop_point(c"replication-unlogged-answered");
             }
-            Source::Rewrite { .. } | Source::Sending(_) => {}
+            RowsSource::Rewrite { .. } | RowsSource::Sending(_) => {}
         }
     }
     Ok(())
@@ -188,7 +188,7 @@ fn remote_rows(table: Handle) -> Result<Rows> {
     let rows = ask(oid, own.max(baseline(oid)?.unwrap_or_default().rows), false)?;
     // VALIDATE CONSTRAINT lets writers go on, because the constraint checks their rows already.
     if relation::excludes_writers(table) {
-        unlogged::record(oid, rows.clone(), Source::Answers);
+        unlogged::record(oid, rows.clone(), RowsSource::Answers);
     }
     Ok(rows)
 }

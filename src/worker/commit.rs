@@ -16,7 +16,7 @@ use crate::pg::{backend, elog, guc, locks, notify, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::wait::Wait;
 use crate::process::{commit_order, disks, left, singleton, xact_log};
-use pgr_core::certifier::pins::{Refusal, Step};
+use pgr_core::certifier::pins::{PinStep, Refusal};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::encode::Relations;
 use pgr_core::changeset::header::{
@@ -51,7 +51,7 @@ pub fn pre_commit() -> Result<bool> {
     sequence::before_commit()?;
     let held = foreign::held();
     if held.is_some() {
-        captured::add_step(&Step::Use {})?;
+        captured::add_step(&PinStep::Use {})?;
     }
     let Some(pending) = captured::take() else {
         // The transaction has no changeset, but its client may have relied on rows that it has only

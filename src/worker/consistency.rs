@@ -10,7 +10,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::{self, Reads};
 use crate::pg::{backend, elog, query, replorigin, shmem, sys, transaction};
 use crate::process::disks::{self, is_stalled};
-use crate::process::starting::{self, Stage};
+use crate::process::starting::{self, StartStage};
 use crate::process::wait::{self, Topic, Wait};
 use crate::process::{channel, lag_bound, membership};
 use pgr_core::ids::Gid;
@@ -137,7 +137,7 @@ fn is_client_of_group() -> bool {
     }
     // Until START has ended, no group has acknowledged anything. The stage must be read before the
     // database, because START publishes the database before it ends the stage.
-    backend::is_client() && starting::stage() == Stage::None && membership::is_member()
+    backend::is_client() && starting::stage() == StartStage::None && membership::is_member()
 }
 
 /// The highest GID that any member can have acknowledged by now.
@@ -193,7 +193,7 @@ fn await_index_builds() -> Result<()> {
 /// if unknown). This member must show everything that was confirmed to the publisher. The publisher
 /// won't send it again, and later changes depend on it.
 pub fn before_subscription(start: u64) -> Result<()> {
-    if starting::stage() != Stage::None || !membership::is_member() {
+    if starting::stage() != StartStage::None || !membership::is_member() {
         return Ok(());
     }
     channel::attach(false);

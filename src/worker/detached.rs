@@ -8,7 +8,7 @@ use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, shmem, sys};
 use crate::process::wait::{RequiredState, Wait};
 use crate::process::{channel, databases};
-use pgr_core::certifier::pins::{self, Step};
+use pgr_core::certifier::pins::{self, PinStep};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::header::{FLAG_DETACHED, FLAG_FURTHER, FLAG_PINS, FLAG_SCHEMA, Header};
 use pgr_core::changeset::schema::SchemaStep;
@@ -112,7 +112,7 @@ pub fn send_to(
 
 /// Sends a changeset with these keys, and a step that pins keys or ends their pins
 /// (`src/core/certifier/pins.rs`).
-pub fn send_step(step: &Step, keys: &[Key], claim: Option<Claim>) -> Result<Sent> {
+pub fn send_step(step: &PinStep, keys: &[Key], claim: Option<Claim>) -> Result<Sent> {
     send_claimed(
         outgoing::header(FLAG_PINS, 0),
         with_ranges(Ranges::ticket),

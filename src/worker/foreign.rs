@@ -13,7 +13,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, query, shmem, transaction, two_phase};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::{left, singleton};
-use pgr_core::certifier::pins::Step;
+use pgr_core::certifier::pins::PinStep;
 use pgr_core::locks::directory::Claim;
 use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
@@ -73,7 +73,7 @@ pub fn hold() -> Result<()> {
     prepare::give_back(&relations)?;
     let xid = transaction::xid()?;
     SENT.set(Some(xid));
-    let gid = detached::send_step(&Step::Hold { xid }, &keys, claim)?.verdict()?;
+    let gid = detached::send_step(&PinStep::Hold { xid }, &keys, claim)?.verdict()?;
     ask::await_grant(gid.ok_or_else(errors::closed)?)?;
     // This member has learned by now of a successor that has taken over before that GID.
     singleton::check()?;
@@ -101,6 +101,6 @@ pub fn ended() {
     two_phase::set_writes_foreign(false);
     HELD.set(None);
     if let Some(xid) = SENT.take() {
-        let _ = detached::send_step(&Step::Release { xid }, &[], None);
+        let _ = detached::send_step(&PinStep::Release { xid }, &[], None);
     }
 }

@@ -4,7 +4,7 @@ use crate::capture::transaction::{self as captured, ChainBuilder};
 use crate::pg::guard::Result;
 use crate::pg::{backend, guc, replorigin, shmem, sys, transaction};
 use crate::process::channel::set_phase;
-use crate::process::starting::{self, Stage};
+use crate::process::starting::{self, StartStage};
 use crate::process::wait::{RequiredState, Wait};
 use crate::process::{disks, membership};
 use pgr_core::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
@@ -30,10 +30,10 @@ pub fn has_group() -> Result<bool> {
         let stage = starting::stage();
         if membership::is_member() {
             set_phase(Phase::Open);
-            if stage != Stage::Forming {
+            if stage != StartStage::Forming {
                 return Ok(Some(true));
             }
-        } else if matches!(stage, Stage::None | Stage::Capturing) {
+        } else if matches!(stage, StartStage::None | StartStage::Capturing) {
             return Ok(Some(false));
         }
         set_phase(Phase::Open);

@@ -12,7 +12,7 @@
 
 use super::barrier;
 use crate::pg::guard::Result;
-use crate::pg::query::{self, Mark, Message};
+use crate::pg::query::{self, Message, OutputMark};
 use crate::pg::{backend, guc, shmem, transaction};
 use pgr_core::ids::Gid;
 use pgr_core::session::retry_buffer::{Batch, Kept};
@@ -35,13 +35,13 @@ enum Winner {
 struct Query {
     messages: Batch,
     /// Where the query's answer begins in the output to the client.
-    mark: Mark,
+    mark: OutputMark,
     tries: u32,
 }
 
 thread_local! {
     static QUERY: ManuallyDrop<RefCell<Query>> = const {
-        let mark = Mark { sends: 0, end: 0 };
+        let mark = OutputMark { sends: 0, end: 0 };
         ManuallyDrop::new(RefCell::new(Query { messages: Batch::new(), mark, tries: 0 }))
     };
     /// Relation in which the current transaction has lost, and the cause.

@@ -26,7 +26,7 @@ use pgr_core::sequence::{Rule, State, advance};
 use pgr_core::session::demand::Demand;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::clock::since_boot;
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::ranges::{Answer as Granted, Ranges, name};
 use pgr_core::shmem::trips::Purpose;
 use pgr_core::writeset::hash::{KeyHash, What};
@@ -264,7 +264,7 @@ fn ask_position(rel: Handle) -> Result<State> {
     // A restart leaves the home's stock behind, and a parallel worker does not know whether its
     // transaction has restarted the sequence. So it goes by the tuple's tag, which a helper sets
     // when it applies a request, and which the new storage of a restart lacks.
-    let has_stock = match slot().part() == Some(Part::Parallel) {
+    let has_stock = match slot().part() == Some(ProcessKind::Parallel) {
         true => tuple.tag() != 0,
         false => tuple.state().called,
     };

@@ -10,7 +10,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
 use crate::pg::{backend, elog, replorigin, shmem, sys, transaction};
 use crate::process::{channel, failover, membership, refused, xact_log};
-use pgr_core::certifier::pins::Step;
+use pgr_core::certifier::pins::PinStep;
 use pgr_core::changeset::header::{FLAG_LOCKS_LISTED, FLAG_PINS};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::ids::Gid;
@@ -100,7 +100,7 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
         .others_max_prepared
         .load(Ordering::Relaxed)
         .checked_sub(1);
-    let step = Step::Prepare {
+    let step = PinStep::Prepare {
         name: name.to_bytes().to_vec(),
         owner: owner.map_or_else(Vec::new, |owner| owner.name.into_bytes()),
         limit: two_phase::limit().min(others.unwrap_or(u32::MAX)),
@@ -176,7 +176,7 @@ pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
         return Ok(false);
     }
     channel::attach(false);
-    let step = Step::Decide {
+    let step = PinStep::Decide {
         name: name.to_bytes().to_vec(),
         commits,
     };

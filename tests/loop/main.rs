@@ -12,9 +12,9 @@ use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::runtime::backend::{Backend, Completion, Op, Outcome as Done, Token};
 use pgr_core::runtime::choice::{Choice, open};
-use pgr_core::runtime::event_loop::End;
+use pgr_core::runtime::event_loop::LoopExit;
 use pgr_core::runtime::join::JoinError;
-use pgr_core::runtime::places::Place;
+use pgr_core::runtime::places::MemberAddress;
 use pgr_core::runtime::start::{bootstrap, forget, restart};
 use pgr_core::runtime::start_error::StartError;
 use std::io;
@@ -305,7 +305,7 @@ fn who_can_not_listen_elsewhere_stays() {
         let mut group = three(choice);
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let listen = taken.local_addr().unwrap();
-        let place = Place {
+        let place = MemberAddress {
             address: listen.to_string(),
             listen,
         };
@@ -395,7 +395,7 @@ fn a_member_whose_log_fails_leaves_and_the_others_go_on() {
                 c.server(0, |s| s.waiting.is_empty())
             });
         }
-        let Some(End::Failed(why, _)) = group.members[2].end.clone() else {
+        let Some(LoopExit::Failed(why, _)) = group.members[2].end.clone() else {
             panic!("{:?}", group.members[2].end)
         };
         assert!(why.starts_with("could not write group log file"), "{why}");

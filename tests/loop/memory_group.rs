@@ -10,9 +10,9 @@ use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, MemberId};
 use pgr_core::mode::Release;
 use pgr_core::runtime::choice::Choice;
-use pgr_core::runtime::event_loop::{End, Loop, Parts};
+use pgr_core::runtime::event_loop::{Loop, LoopExit, Parts};
 use pgr_core::runtime::join::{JoinError, join};
-use pgr_core::runtime::places::Place;
+use pgr_core::runtime::places::MemberAddress;
 use pgr_core::runtime::start::{Site, bootstrap, restart, settle};
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ pub struct Member {
     pub site: Site,
     pub server: Shared,
     pub run: Option<Loop<Shared, Node, Machine>>,
-    pub end: Option<End>,
+    pub end: Option<LoopExit>,
 }
 
 pub struct MemoryGroup {
@@ -181,7 +181,7 @@ impl MemoryGroup {
     pub fn relocate(&mut self, i: usize) -> SocketAddr {
         let (listen, id) = (free_address(), self.server(i, |s| s.me));
         let address = listen.to_string();
-        let place = Place {
+        let place = MemberAddress {
             address: address.clone(),
             listen,
         };
@@ -210,7 +210,7 @@ impl MemoryGroup {
     pub fn stop(&mut self, i: usize) {
         self.members[i].server.0.borrow_mut().stop = true;
         self.until("the member stops", |c| c.members[i].end.is_some());
-        assert_eq!(self.members[i].end.take(), Some(End::Stopped));
+        assert_eq!(self.members[i].end.take(), Some(LoopExit::Stopped));
         self.kill(i);
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use nix::sys::eventfd::{EfdFlags, EventFd};
-use pgr_core::certifier::pins::{self, Step};
+use pgr_core::certifier::pins::{self, PinStep};
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::encode::Builder;
 use pgr_core::changeset::header::{FLAG_PINS, Header};
@@ -17,7 +17,7 @@ use pgr_core::row::tuple::TupleBytes;
 use pgr_core::runtime::host::{Host, News, Status};
 use pgr_core::runtime::listeners::Listeners;
 use pgr_core::runtime::peers::Notice;
-use pgr_core::runtime::places::Place;
+use pgr_core::runtime::places::MemberAddress;
 use pgr_core::shmem::imsg::message::ToHelper;
 use pgr_core::writeset::key::KEY_UNIQUE;
 use std::cell::{Cell, RefCell};
@@ -71,7 +71,7 @@ pub struct Server {
     /// Reports no horizon, as if a transaction had been open from the beginning.
     pub keeps_horizon: bool,
     /// Where it is to go.
-    pub place: Option<Place>,
+    pub place: Option<MemberAddress>,
     /// Whether its loop could listen there, each time.
     pub could_listen: Vec<bool>,
     next: u64,
@@ -133,7 +133,7 @@ impl Shared {
     }
 
     /// A transaction that writes under these keys, and may pin them.
-    pub fn send(&self, keys: Range<u64>, payload: usize, step: Option<Step>) {
+    pub fn send(&self, keys: Range<u64>, payload: usize, step: Option<PinStep>) {
         let mut s = self.0.borrow_mut();
         let ticket = s.next;
         s.next += 1;
@@ -167,7 +167,13 @@ impl Server {
         self.waiting.is_empty() && self.events.is_empty()
     }
 
-    fn changeset(&self, xid: u64, keys: Range<u64>, payload: usize, step: Option<Step>) -> Vec<u8> {
+    fn changeset(
+        &self,
+        xid: u64,
+        keys: Range<u64>,
+        payload: usize,
+        step: Option<PinStep>,
+    ) -> Vec<u8> {
         let mut builder = Builder::new(Vec::new(), Vec::new());
         let committed = self.last_committed();
         let (mode, flags) = (LockMode::Update, KEY_UNIQUE);

@@ -7,7 +7,7 @@ use crate::scenario::Plant;
 use crate::server::Server;
 use crate::session::{Phase, Statement, Transaction, Tried};
 use crate::world::Context;
-use pgr_core::changeset::encode::{Builder, Mark};
+use pgr_core::changeset::encode::{Builder, RollbackMark};
 use pgr_core::changeset::fragment::FragmentsOf;
 use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_RESERVED};
 use pgr_core::coordinator::message::Relations;
@@ -192,7 +192,7 @@ impl Server {
 
     /// What a large transaction has changed so far travels ahead of its commit, but for a little
     /// that may be rolled back to `open`.
-    fn send_ahead(&mut self, ctx: &mut Context, slot: u32, open: Option<Mark>) {
+    fn send_ahead(&mut self, ctx: &mut Context, slot: u32, open: Option<RollbackMark>) {
         let running = self.running.as_mut().expect("it runs");
         let session = &mut running.sessions[slot as usize];
         let (worker, ticket) = (slot, session.ticket);

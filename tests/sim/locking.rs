@@ -8,7 +8,7 @@ use crate::model::{self, Outgoing};
 use crate::scenario::Plant;
 use crate::server::{Running, Server};
 use crate::world::{Context, World};
-use pgr_core::certifier::pins::{Refusal, Step};
+use pgr_core::certifier::pins::{PinStep, Refusal};
 use pgr_core::changeset::fragment::FragmentsOf;
 use pgr_core::coordinator::{Event, Outcome};
 use pgr_core::group_state::GroupState;
@@ -140,7 +140,7 @@ impl Server {
             let xid = ctx.rng.pick(&ctx.check.locks.prepared);
             let (name, commits) = (xid.to_le_bytes().to_vec(), ctx.rng.per_mille(800));
             lockers.decisions += 1;
-            let (ticket, decision) = (lockers.decisions, Step::Decide { name, commits });
+            let (ticket, decision) = (lockers.decisions, PinStep::Decide { name, commits });
             self.send_changeset(ctx, SLOTS, ticket, Changeset::empty(xid, Some(decision)));
         }
         if takes_defaults && ctx.rng.per_mille(2) {

@@ -17,7 +17,7 @@ use pgr_core::coordinator::{self, Coordinator, Event};
 use pgr_core::gcs::egcs::members::JoinRequest;
 use pgr_core::gcs::egcs::reader::DiskReader;
 use pgr_core::gcs::egcs::recover::LogError;
-use pgr_core::gcs::egcs::writer::{Step, Writer};
+use pgr_core::gcs::egcs::writer::{SegmentStep, Writer};
 use pgr_core::gcs::egcs::{self, Node, StartError, recover};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
@@ -68,7 +68,7 @@ pub struct Running {
     pub is_stopping: bool,
     pub writer: Writer,
     /// Appends that the disk has not done yet.
-    pub steps: VecDeque<(u64, Vec<Step>)>,
+    pub steps: VecDeque<(u64, Vec<SegmentStep>)>,
     pub sessions: Vec<Session>,
     /// Reads that wait for what was acknowledged when they began, by ticket.
     pub readers: BTreeMap<u64, Gid>,

@@ -6,7 +6,7 @@ use crate::model::{
     mirrored, relation_hash, row, row_hash, unique_hash, unranged_hash,
 };
 use crate::scenario::Plant;
-use pgr_core::changeset::encode::{Builder, Mark, Taken};
+use pgr_core::changeset::encode::{Builder, RollbackMark, Taken};
 use pgr_core::changeset::fragment::{FragmentsOf, fragment_header};
 use pgr_core::changeset::header::ISOLATION_SERIALIZABLE;
 use pgr_core::changeset::{Key, LockMode};
@@ -405,7 +405,7 @@ impl Transaction {
     }
 
     /// Where a subtransaction begins.
-    pub fn mark(&mut self) -> (usize, usize, usize, Mark) {
+    pub fn mark(&mut self) -> (usize, usize, usize, RollbackMark) {
         self.push();
         let (changes, keys) = (self.changes.len(), self.keys.len());
         (changes, keys, self.locks.len(), self.builder.mark())
@@ -413,7 +413,7 @@ impl Transaction {
 
     /// All changes so far as fragments; what may be rolled back to `open` stays if that
     /// is less than half.
-    pub fn fragments(&mut self, of: FragmentsOf, open: Option<Mark>) -> Vec<Vec<u8>> {
+    pub fn fragments(&mut self, of: FragmentsOf, open: Option<RollbackMark>) -> Vec<Vec<u8>> {
         self.push();
         let taken = self.builder.take_entries(Vec::new(), open);
         self.sent = taken.first as usize + taken.ends.len();
@@ -430,7 +430,12 @@ impl Transaction {
     }
 
     /// ROLLBACK TO SAVEPOINT: changes, keys and the locks that it took go.
-    pub fn rollback_to(&mut self, mark: (usize, usize, usize, Mark), db: &mut Database, me: Owner) {
+    pub fn rollback_to(
+        &mut self,
+        mark: (usize, usize, usize, RollbackMark),
+        db: &mut Database,
+        me: Owner,
+    ) {
         self.changes.truncate(mark.0);
         self.builder.rollback(mark.3);
         self.pushed = self.pushed.min(mark.0);

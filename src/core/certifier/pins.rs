@@ -22,7 +22,7 @@ use crate::writeset::key::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
 
-/// Prefix of the message with a [`Step`]. No session can send one.
+/// Prefix of the message with a [`PinStep`]. No session can send one.
 pub const PREFIX: &CStr = c"postgres_r pins";
 
 /// No time of day ends such pins. Members count ticks, and send a message.
@@ -30,7 +30,7 @@ const NO_TIME: i64 = i64::MAX;
 
 /// What a changeset does to pins.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum PinStep {
     /// PREPARE TRANSACTION.
     Prepare {
         /// The identifier, which is unique in the group.
@@ -63,7 +63,7 @@ pub enum Step {
     },
 }
 
-variants!(Step {
+variants!(PinStep {
     1 => Prepare { name, owner, limit, locks },
     2 => Decide { name, commits },
     3 => Hold { xid },
@@ -71,10 +71,10 @@ variants!(Step {
     5 => Release { xid },
 });
 
-impl Step {
+impl PinStep {
     /// The step of a changeset, if it has one.
     #[must_use]
-    pub fn of(changeset: &Changeset<'_>) -> Option<Step> {
+    pub fn of(changeset: &Changeset<'_>) -> Option<PinStep> {
         if changeset.header().flags & FLAG_PINS == 0 {
             return None;
         }
@@ -258,8 +258,8 @@ impl Pins {
 
     /// Whether this changeset has pinned its keys before, so that they pass.
     #[must_use]
-    pub fn is_held(&self, header: &Header, step: Option<&Step>) -> bool {
-        step == Some(&Step::Use {}) && self.committing(header, header.xid).is_some()
+    pub fn is_held(&self, header: &Header, step: Option<&PinStep>) -> bool {
+        step == Some(&PinStep::Use {}) && self.committing(header, header.xid).is_some()
     }
 
     /// Whether the transaction with this name was prepared with [`FLAG_LOCKS_LISTED`].
@@ -306,13 +306,13 @@ impl Pins {
     pub fn certify(
         &mut self,
         certifier: &mut Certifier,
-        (header, step): (&Header, Option<&Step>),
+        (header, step): (&Header, Option<&PinStep>),
         keys: impl Iterator<Item = Key> + Clone,
     ) -> Result<Verdict, Refusal> {
         let (origin, snapshot) = (header.origin, header.snapshot_gid);
         // The keys of a held transaction must equal its pins, whose changeset has no such flag.
         let is_plain =
-            header.flags & FLAG_PLAIN != 0 && matches!(step, None | Some(Step::Prepare { .. }));
+            header.flags & FLAG_PLAIN != 0 && matches!(step, None | Some(PinStep::Prepare { .. }));
         let plain = if is_plain { KEY_PLAIN } else { 0 };
         let keys = keys.map(move |key| Key {
             flags: key.flags | plain,
@@ -322,9 +322,9 @@ impl Pins {
             return Ok(certifier.certify(origin, snapshot, keys));
         }
         let ended = match step {
-            Some(Step::Use {}) => self.committing(header, header.xid),
-            Some(Step::Release { xid }) => self.committing(header, *xid),
-            Some(Step::Decide { name, .. }) => {
+            Some(PinStep::Use {}) => self.committing(header, header.xid),
+            Some(PinStep::Release { xid }) => self.committing(header, *xid),
+            Some(PinStep::Decide { name, .. }) => {
                 let gid = self.prepared(name).ok_or(Refusal::NotPrepared)?;
                 Some((gid <= snapshot).then_some(gid).ok_or(Refusal::Unseen)?)
             }
@@ -357,7 +357,7 @@ impl Pins {
         if self.count + pins.len() > certifier.config.keys_max {
             return Err(Refusal::TooLarge);
         }
-        let commits = matches!(step, Some(Step::Decide { commits: true, .. }));
+        let commits = matches!(step, Some(PinStep::Decide { commits: true, .. }));
         let decided = own.iter().copied().filter(|_| commits).map(passed);
         let verdict = certifier.certify(origin, snapshot, keys.chain(decided));
         if let (Verdict::Pass { gid, .. }, Some(holder)) = (verdict, holder) {
@@ -373,19 +373,21 @@ impl Pins {
     }
 
     /// Who would hold the keys of a changeset that passes.
-    fn admit(&self, header: &Header, step: Option<&Step>) -> Result<Option<Holder>, Refusal> {
+    fn admit(&self, header: &Header, step: Option<&PinStep>) -> Result<Option<Holder>, Refusal> {
         match step {
-            Some(Step::Prepare { name, .. }) if self.prepared(name).is_some() => {
+            Some(PinStep::Prepare { name, .. }) if self.prepared(name).is_some() => {
                 Err(Refusal::NameInUse)
             }
-            Some(Step::Prepare { limit, .. }) if self.prepared.len() >= *limit as usize => {
+            Some(PinStep::Prepare { limit, .. }) if self.prepared.len() >= *limit as usize => {
                 Err(Refusal::TooMany)
             }
-            Some(Step::Prepare { name, .. }) if header.flags & FLAG_LOCKS_LISTED != 0 => {
+            Some(PinStep::Prepare { name, .. }) if header.flags & FLAG_LOCKS_LISTED != 0 => {
                 Ok(Some(Holder::Listed { name: name.clone() }))
             }
-            Some(Step::Prepare { name, .. }) => Ok(Some(Holder::Prepared { name: name.clone() })),
-            Some(&Step::Hold { xid }) => Ok(Some(Holder::Committing {
+            Some(PinStep::Prepare { name, .. }) => {
+                Ok(Some(Holder::Prepared { name: name.clone() }))
+            }
+            Some(&PinStep::Hold { xid }) => Ok(Some(Holder::Committing {
                 member: header.origin,
                 incarnation: header.incarnation,
                 xid,

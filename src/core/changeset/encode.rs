@@ -34,7 +34,7 @@ pub type Relations = SmallVec<[u32; 16]>;
 
 /// A state to which a builder can return: the start of a subtransaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Mark {
+pub struct RollbackMark {
     keys_bytes: usize,
     keys_count: u32,
     last_key: Key,
@@ -480,8 +480,8 @@ impl<S: Sink> Builder<S> {
 
     /// The current state, for [`Builder::rollback`].
     #[must_use]
-    pub fn mark(&self) -> Mark {
-        Mark {
+    pub fn mark(&self) -> RollbackMark {
+        RollbackMark {
             keys_bytes: self.keys.len(),
             keys_count: self.keys_count,
             last_key: self.last_key,
@@ -495,7 +495,7 @@ impl<S: Sink> Builder<S> {
 
     /// Removes everything that was added since a mark. Keys stay if they were coarsened since: too
     /// many keys cause an unnecessary abort at worst.
-    pub fn rollback(&mut self, mark: Mark) {
+    pub fn rollback(&mut self, mark: RollbackMark) {
         if mark.coarsened == self.coarsened {
             assert!(mark.keys_bytes <= self.keys.len(), "a mark of the past");
             self.keys.truncate(mark.keys_bytes);
@@ -532,7 +532,11 @@ impl<S: Sink> Builder<S> {
     /// Takes out entries to be sent ahead. They count unless they are rolled back later. `open` has
     /// the marks of open subtransactions, outermost first. Entries after such a mark stay, in
     /// `fresh`, if at least half of all entries can be taken out.
-    pub fn take_entries(&mut self, mut fresh: S, open: impl IntoIterator<Item = Mark>) -> Taken<S> {
+    pub fn take_entries(
+        &mut self,
+        mut fresh: S,
+        open: impl IntoIterator<Item = RollbackMark>,
+    ) -> Taken<S> {
         let all = Part {
             at: self.entries.len(),
             entries: self.entries_count,
@@ -596,7 +600,7 @@ impl<S: Sink> Builder<S> {
 
     /// The last place for a cut that is before one of these marks and leaves at least half of the
     /// entries before it. Marks are tried in order.
-    fn part_before(&self, open: impl IntoIterator<Item = Mark>) -> Option<Part> {
+    fn part_before(&self, open: impl IntoIterator<Item = RollbackMark>) -> Option<Part> {
         let len = self.entries.len();
         open.into_iter().find_map(|mark| {
             let behind = mark.at.checked_sub(self.ahead)? as usize;

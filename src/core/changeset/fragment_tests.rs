@@ -2,7 +2,7 @@
 //! rollbacks.
 
 use super::decode::Changeset;
-use super::encode::{Builder, Mark, Taken};
+use super::encode::{Builder, RollbackMark, Taken};
 use super::entry::{Entries, Entry};
 use super::error::DecodeError;
 use super::fragment::{
@@ -55,7 +55,7 @@ fn insert(builder: &mut Builder<Vec<u8>>, relation: u32, row: u64) {
 fn send_but(
     builder: &mut Builder<Vec<u8>>,
     sent: &mut Vec<Vec<u8>>,
-    open: impl IntoIterator<Item = Mark>,
+    open: impl IntoIterator<Item = RollbackMark>,
 ) {
     let taken = builder.take_entries(Vec::new(), open);
     assert_eq!(taken.ends.last().copied().unwrap_or(0), taken.entries.len());
@@ -148,7 +148,7 @@ proptest! {
         let mut builder = Builder::bounded(Vec::new(), Vec::new(), fragment_bytes, 100);
         let mut sent = Vec::new();
         let mut model: Vec<(u32, u64)> = Vec::new();
-        let mut marks: Vec<(Mark, usize)> = Vec::new();
+        let mut marks: Vec<(RollbackMark, usize)> = Vec::new();
         for (number, step) in (0..).zip(steps) {
             match step {
                 Step::Insert(relation) => {

@@ -10,7 +10,7 @@ use super::in_flight::WorkerTicket;
 use super::replicated::Replicated;
 use super::step::Coordinator;
 use crate::certifier::Verdict;
-use crate::certifier::pins::{Refusal, Step};
+use crate::certifier::pins::{PinStep, Refusal};
 use crate::changeset::header::{
     FLAG_DETACHED, FLAG_LOCKS_LISTED, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT,
     FLAG_TABLES_COVERED, Header,
@@ -63,7 +63,11 @@ enum Unlocked {
 impl Replicated {
     /// Whether a changeset fails, because it has lost its locks and no pins stand for them.
     #[must_use]
-    pub fn fences(&self, (header, step): (&Header, Option<&Step>), claim: Option<Claim>) -> bool {
+    pub fn fences(
+        &self,
+        (header, step): (&Header, Option<&PinStep>),
+        claim: Option<Claim>,
+    ) -> bool {
         self.has_lost_locks(header, claim) && !self.pins.is_held(header, step)
     }
 
@@ -74,7 +78,7 @@ impl Replicated {
     /// Certifies a delivered changeset that is not fenced.
     pub fn judge(
         &mut self,
-        changeset: (&Header, Option<&Step>),
+        changeset: (&Header, Option<&PinStep>),
         claim: Option<Claim>,
         keys: impl Iterator<Item = Key> + Clone,
         digest_gids: u64,
@@ -101,7 +105,7 @@ impl Replicated {
 
     fn unlocked(
         &self,
-        (header, step): (&Header, Option<&Step>),
+        (header, step): (&Header, Option<&PinStep>),
         claim: Option<Claim>,
         mut keys: impl Iterator<Item = Key>,
     ) -> Unlocked {
@@ -112,7 +116,7 @@ impl Replicated {
             if self.has_lost_locks(header, claim) {
                 return Unlocked::All;
             }
-            if let Some(Step::Decide {
+            if let Some(PinStep::Decide {
                 name,
                 commits: true,
             }) = step

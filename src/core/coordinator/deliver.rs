@@ -10,7 +10,7 @@ use super::replicated::Replicated;
 use super::step::Coordinator;
 use super::streaming::StreamingState;
 use crate::certifier::Verdict;
-use crate::certifier::pins::Step;
+use crate::certifier::pins::PinStep;
 use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
@@ -240,7 +240,7 @@ impl Coordinator {
         };
         let claim = message::claim(&delivery.payload);
         let (header, outline) = (changeset.header(), changeset.outline());
-        let step = Step::of(&changeset);
+        let step = PinStep::of(&changeset);
         if self.replicated.fences((header, step.as_ref()), claim) {
             return self.verdict(ticket, Outcome::Fenced, out);
         }
@@ -301,7 +301,7 @@ impl Coordinator {
         }
         if self.replicated.directory.is_on {
             // The transaction of a hold goes on, and keeps its locks.
-            let claim = claim.filter(|_| !matches!(step, Some(Step::Hold { .. })));
+            let claim = claim.filter(|_| !matches!(step, Some(PinStep::Hold { .. })));
             out.push(Effect::Passed { gid, origin, claim });
         }
         if origin == self.config.me {

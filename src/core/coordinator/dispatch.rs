@@ -23,7 +23,7 @@
 
 use super::event::{Effect, Failure, GcsCommand};
 use super::gid_map::GidMap;
-use super::open_transactions::Place;
+use super::open_transactions::FragmentPosition;
 use super::pool::Pool;
 use super::streaming::StreamedApplies;
 use crate::changeset::outline::Outline;
@@ -56,7 +56,7 @@ pub struct Work {
     /// The changeset, or its place in the log.
     pub payload: Payload,
     /// Places of the fragments in the log. A fragment is read when the helper asks for it.
-    pub fragments: Vec<Place>,
+    pub fragments: Vec<FragmentPosition>,
     /// The worker that waits for the result: (process slot, ticket). The helper commits in its
     /// place.
     pub replay_for: Option<(u32, u64)>,

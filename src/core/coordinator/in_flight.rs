@@ -4,7 +4,7 @@
 //! until the engine accepts it. An offered message is with the engine, which answers within the
 //! same step. A sent message waits for its delivery, and a passed one for its turn to commit.
 
-use super::open_transactions::Place as Fragment;
+use super::open_transactions::FragmentPosition;
 use crate::changeset::outline::Outline;
 use crate::gcs::Chunks;
 use crate::ids::{Gid, MemberId};
@@ -104,7 +104,7 @@ pub struct Passed {
     /// This member.
     pub origin: MemberId,
     /// Places of its fragments in the log.
-    pub fragments: Vec<Fragment>,
+    pub fragments: Vec<FragmentPosition>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

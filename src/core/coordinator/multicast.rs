@@ -6,7 +6,7 @@ use super::event::{Effect, GcsCommand, Outcome};
 use super::in_flight::{Abandoned, Asker, Auxiliary, Passed, WorkerTicket};
 use super::message;
 use super::step::Coordinator;
-use crate::certifier::pins::Step;
+use crate::certifier::pins::PinStep;
 use crate::changeset::decode::Changeset;
 use crate::changeset::fragment::{FragmentsOf, decode_header};
 use crate::gcs::{Chunks, Refused};
@@ -202,7 +202,7 @@ impl Coordinator {
                 let reopened = Changeset::reopen(&changeset, outline).expect("it has passed");
                 let database = reopened.header().database_number();
                 // A helper passes the turn of every prepared transaction.
-                let is_replay = !matches!(Step::of(&reopened), Some(Step::Prepare { .. }));
+                let is_replay = !matches!(PinStep::of(&reopened), Some(PinStep::Prepare { .. }));
                 let removes_files = reopened.may_remove_files();
                 let payload = Payload::Memory(changeset);
                 let work = Work {

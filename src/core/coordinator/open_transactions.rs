@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// Place of a fragment in the group log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct FragmentPosition {
     /// Position in the total order.
     pub seq: u64,
     /// Index of the log entry.
@@ -37,7 +37,7 @@ pub struct Bounds {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Fragments {
     /// Place of each fragment, by its number.
-    pub places: Vec<Place>,
+    pub places: Vec<FragmentPosition>,
     /// The fragments that currently count, and how many of their bytes.
     pub counted: Vec<Counted>,
 }
@@ -177,7 +177,7 @@ impl Open {
                 let follows = places.len() == number as usize && fragment::count(counted, head);
                 if follows {
                     t.bytes += delivery.payload.len() as u64;
-                    places.push(Place {
+                    places.push(FragmentPosition {
                         seq: delivery.seq,
                         index: delivery.index,
                         id,
@@ -208,7 +208,7 @@ impl Open {
 
     /// Ends a transaction, because its changeset has come or will never come. Returns the places of
     /// all its fragments.
-    pub fn end(&mut self, id: MessageId, of: FragmentsOf) -> Option<Vec<Place>> {
+    pub fn end(&mut self, id: MessageId, of: FragmentsOf) -> Option<Vec<FragmentPosition>> {
         self.fragments(id, of)?;
         let ended = self.transactions.remove(&(id.member, of.worker));
         self.forget_members();
@@ -217,7 +217,11 @@ impl Open {
 
     /// Ends a transaction whose changeset has come. Returns the places of the fragments that count,
     /// or `None` if one is missing.
-    pub fn close(&mut self, id: MessageId, list: FragmentList<'_>) -> Option<Vec<Place>> {
+    pub fn close(
+        &mut self,
+        id: MessageId,
+        list: FragmentList<'_>,
+    ) -> Option<Vec<FragmentPosition>> {
         let all = self.end(id, list.of)?;
         let place = |number: u32| all.get(number as usize).copied();
         list.counted().map(|c| place(c.number)).collect()

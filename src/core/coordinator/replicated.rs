@@ -4,8 +4,8 @@
 use super::digests::Digests;
 use super::event::GroupParameters;
 use super::message::{DigestPoint, Relations, Report, Role};
-use super::open_transactions::{Bounds, Fragments, Open, OpenStats, Place};
-use crate::certifier::pins::{Pins, Refusal, Step};
+use super::open_transactions::{Bounds, FragmentPosition, Fragments, Open, OpenStats};
+use crate::certifier::pins::{PinStep, Pins, Refusal};
 use crate::certifier::{self, Certifier, Reservations, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
@@ -123,7 +123,11 @@ impl Replicated {
     }
 
     /// Returns the places of the fragments of a delivered changeset, or `None` if one was not kept.
-    pub fn close(&mut self, id: MessageId, list: FragmentList<'_>) -> Option<Vec<Place>> {
+    pub fn close(
+        &mut self,
+        id: MessageId,
+        list: FragmentList<'_>,
+    ) -> Option<Vec<FragmentPosition>> {
         self.open.close(id, list)
     }
 
@@ -260,7 +264,7 @@ impl Replicated {
     /// Certifies a delivered changeset.
     pub(super) fn certify(
         &mut self,
-        changeset: (&Header, Option<&Step>),
+        changeset: (&Header, Option<&PinStep>),
         keys: impl Iterator<Item = Key> + Clone,
         digest_gids: u64,
     ) -> Result<Verdict, Refusal> {

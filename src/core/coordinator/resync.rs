@@ -47,7 +47,7 @@ pub struct Situation<'a> {
 
 /// What a failed member does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum ResyncStep {
     /// Claims the turn.
     Claim,
     /// Gives the turn back, and ends a copy that is under way.
@@ -105,7 +105,7 @@ impl CopyClaim {
     }
 
     /// Counts a tick, and returns what is to be done.
-    pub fn tick(&mut self, now: &Situation) -> Option<Step> {
+    pub fn tick(&mut self, now: &Situation) -> Option<ResyncStep> {
         let wanted = self.wanted(now);
         if !now.passive.takes_turns {
             return wanted;
@@ -115,10 +115,14 @@ impl CopyClaim {
         let claims = has_work && rival.is_none_or(|rival| self.claims && now.me < rival);
         if claims != self.claims {
             (self.claims, self.leading_ticks) = (claims, 0);
-            return Some(if claims { Step::Claim } else { Step::Yield });
+            return Some(if claims {
+                ResyncStep::Claim
+            } else {
+                ResyncStep::Yield
+            });
         }
         let step = wanted.filter(|_| now.passive.is_claim_ordered && rival.is_none())?;
-        if let Step::Copy(_) = step {
+        if let ResyncStep::Copy(_) = step {
             self.copies += 1;
         } else if now.leads && self.leading_ticks < HAND_OVER_TICKS {
             self.leading_ticks += 1;
@@ -127,17 +131,17 @@ impl CopyClaim {
         Some(step)
     }
 
-    fn wanted(&self, now: &Situation) -> Option<Step> {
+    fn wanted(&self, now: &Situation) -> Option<ResyncStep> {
         let providers = now.providers();
         match now.copy {
             _ if !now.is_spare() => None,
             CopyStage::UnderWay => None,
-            CopyStage::Whole => Some(Step::Restart),
+            CopyStage::Whole => Some(ResyncStep::Restart),
             CopyStage::Due if now.passive.takes_turns && !providers.is_empty() => {
-                Some(Step::Copy(providers[self.copies % providers.len()]))
+                Some(ResyncStep::Copy(providers[self.copies % providers.len()]))
             }
             CopyStage::Due | CopyStage::Barred => {
-                (now.is_retry_due && now.passive.has_log).then_some(Step::Retry)
+                (now.is_retry_due && now.passive.has_log).then_some(ResyncStep::Retry)
             }
         }
     }
@@ -201,17 +205,17 @@ mod tests {
             let all = members(roles);
             (second.tick(&of(2, &all)), third.tick(&of(3, &all)))
         };
-        let (claim, copy) = (Some(Step::Claim), Some(Step::Copy(MemberId(1))));
+        let (claim, copy) = (Some(ResyncStep::Claim), Some(ResyncStep::Copy(MemberId(1))));
         assert_eq!(tick(&[Applies, Passive, Passive]), (claim, claim));
         assert_eq!(tick(&[Applies, Passive, Passive]), (None, None));
         assert_eq!(
             tick(&[Applies, Resyncing, Resyncing]),
-            (None, Some(Step::Yield))
+            (None, Some(ResyncStep::Yield))
         );
         assert_eq!(tick(&[Applies, Resyncing, Passive]), (copy, None));
         assert_eq!(tick(&[Applies, Applies, Passive]).1, claim);
         assert_eq!(tick(&[Applies, Applies, Resyncing]).1, copy);
-        let next = Some(Step::Copy(MemberId(2)));
+        let next = Some(ResyncStep::Copy(MemberId(2)));
         assert_eq!(tick(&[Applies, Applies, Resyncing]).1, next);
     }
 
@@ -226,10 +230,10 @@ mod tests {
         now.connected = &|id| id.0 != 3;
         assert_eq!(turn.tick(&now), None);
         now.connected = &|_| true;
-        assert_eq!(turn.tick(&now), Some(Step::Claim));
+        assert_eq!(turn.tick(&now), Some(ResyncStep::Claim));
         assert_eq!(turn.tick(&now), None);
         now.leads = false;
-        assert_eq!(turn.tick(&now), Some(Step::Restart));
+        assert_eq!(turn.tick(&now), Some(ResyncStep::Restart));
         assert!(of(2, &all[..2]).is_spare());
     }
 
@@ -239,7 +243,7 @@ mod tests {
         let (mut now, mut turn) = (of(3, &all), CopyClaim::default());
         now.connected = &|id| id.0 != 2;
         assert!((0..ABSENT_TICKS).all(|_| turn.tick(&now).is_none()));
-        assert_eq!(turn.tick(&now), Some(Step::Claim));
+        assert_eq!(turn.tick(&now), Some(ResyncStep::Claim));
     }
 
     #[test]
@@ -252,10 +256,10 @@ mod tests {
         now.passive.needs = Gid(8);
         assert_eq!(turn.tick(&now), None);
         now.is_retry_due = true;
-        assert_eq!(turn.tick(&now), Some(Step::Claim));
-        assert_eq!(turn.tick(&now), Some(Step::Retry));
+        assert_eq!(turn.tick(&now), Some(ResyncStep::Claim));
+        assert_eq!(turn.tick(&now), Some(ResyncStep::Retry));
         now.passive.has_log = false;
-        assert_eq!(turn.tick(&now), Some(Step::Yield));
+        assert_eq!(turn.tick(&now), Some(ResyncStep::Yield));
     }
 
     #[test]
@@ -265,6 +269,6 @@ mod tests {
         now.passive.takes_turns = false;
         assert_eq!(turn.tick(&now), None);
         now.is_retry_due = true;
-        assert_eq!(turn.tick(&now), Some(Step::Retry));
+        assert_eq!(turn.tick(&now), Some(ResyncStep::Retry));
     }
 }

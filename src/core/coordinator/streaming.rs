@@ -18,7 +18,7 @@
 
 use super::dispatch::{Dispatch, Helper};
 use super::event::{Effect, GcsCommand};
-use super::open_transactions::{Fragments, Place};
+use super::open_transactions::{FragmentPosition, Fragments};
 use crate::changeset::fragment::{Counted, begins_schema_change};
 use crate::ids::{Gid, MemberId};
 use crate::limits::{STREAM_KEPT_MAX, STREAM_REPORT_TICKS};
@@ -340,7 +340,7 @@ impl Dispatch {
         });
         let applied = wanted.map_or(apply.ordered, |(counted, _)| counted.number);
         apply.waits = wanted.is_none();
-        if let Some((counted, Place { seq, index, id })) = wanted {
+        if let Some((counted, FragmentPosition { seq, index, id })) = wanted {
             apply.recent.retain(|r| r.number >= counted.number);
             let recent = apply.recent.pop_front_if(|r| r.number == counted.number);
             if let Some(Recent { base, bytes, .. }) = recent {

@@ -1,6 +1,6 @@
 //! Counts the crashes of helpers, so that a changeset can't restart the server again and again.
 //!
-//! Each helper keeps a [`Mark`] of its work in `pg_group/applying`, which it has mapped into
+//! Each helper keeps a [`CrashMark`] of its work in `pg_group/applying`, which it has mapped into
 //! memory. It clears the mark when it is done, and when it is told to end. So a mark that is left
 //! belongs to a helper that has crashed or was killed. The next coordinator moves it to
 //! `pg_group/crashes`.
@@ -24,7 +24,7 @@ const KEPT_MAX: usize = CRASHES_MAX * (HELPERS_MAX + 1);
 /// What a helper works on. All fields are 0 if it is idle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[repr(C)]
-pub struct Mark {
+pub struct CrashMark {
     /// The first GID of those that it applies together.
     pub first: u64,
     /// The last one.
@@ -33,7 +33,7 @@ pub struct Mark {
     pub stream: u64,
 }
 
-impl Mark {
+impl CrashMark {
     fn encode(&self) -> Vec<u8> {
         let words = [self.first, self.last, self.stream];
         let mut bytes = words.map(u64::to_ne_bytes).concat();
@@ -41,9 +41,9 @@ impl Mark {
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Mark {
+    fn decode(bytes: &[u8]) -> CrashMark {
         let [first, last, stream] = [0, 1, 2].map(|i| u64::from_ne_bytes(bytes.as_chunks().0[i]));
-        Mark {
+        CrashMark {
             first,
             last,
             stream,
@@ -51,13 +51,13 @@ impl Mark {
     }
 }
 
-fn read_marks(data_dir: &Path, name: &str) -> io::Result<Vec<Mark>> {
+fn read_marks(data_dir: &Path, name: &str) -> io::Result<Vec<CrashMark>> {
     let bytes = match fs::read(data_dir.join(DIR).join(name)) {
         Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
         read => read?,
     };
-    let marks = bytes.chunks_exact(MARK_BYTES).map(Mark::decode);
-    Ok(marks.filter(|mark| *mark != Mark::default()).collect())
+    let marks = bytes.chunks_exact(MARK_BYTES).map(CrashMark::decode);
+    Ok(marks.filter(|mark| *mark != CrashMark::default()).collect())
 }
 
 /// Opens the file of the marks. It is never truncated, because a helper may have it mapped.
@@ -95,7 +95,7 @@ pub fn collect(data_dir: &Path) -> io::Result<()> {
 
 /// The last crashes of this member's helpers.
 #[derive(Debug, Default)]
-pub struct Crashes(Vec<Mark>);
+pub struct Crashes(Vec<CrashMark>);
 
 impl Crashes {
     /// Reads them. The data has all GIDs up to `committed`, so crashes on those are left out.
@@ -137,7 +137,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("pgr-crashes-{}", std::process::id()));
         fs::create_dir_all(dir.join(DIR)).unwrap();
         let crash = |first, last, stream| {
-            let mark = Mark {
+            let mark = CrashMark {
                 first,
                 last,
                 stream,

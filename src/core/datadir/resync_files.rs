@@ -19,7 +19,7 @@ pub mod files;
 
 use super::database_list::List;
 use super::group_file::{DIR, MEMBERS, State, replace};
-use files::{Step, empty, found, list, merge, name, remove, sync};
+use files::{BeforeChange, empty, found, list, merge, name, remove, sync};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
@@ -313,7 +313,7 @@ pub fn adopt(data_dir: &Path) -> io::Result<Adoption> {
     adopt_by(data_dir, &mut || Ok(()))
 }
 
-fn adopt_by(data_dir: &Path, step: Step) -> io::Result<Adoption> {
+fn adopt_by(data_dir: &Path, step: BeforeChange) -> io::Result<Adoption> {
     let own = data_dir.join(DIR);
     let [whole, copied, adopted] = [WHOLE, COPIED, ADOPTED].map(|stage| own.join(stage));
     let mut lost_slots = Vec::new();
@@ -359,7 +359,7 @@ fn adopt_by(data_dir: &Path, step: Step) -> io::Result<Adoption> {
 }
 
 /// Folders stay, because they may be links or mount points.
-fn remove_data(data_dir: &Path, step: Step) -> io::Result<()> {
+fn remove_data(data_dir: &Path, step: BeforeChange) -> io::Result<()> {
     for link in list(&data_dir.join(TABLESPACES))? {
         for version in version_folders(data_dir, &link)? {
             remove(&version, step)?;

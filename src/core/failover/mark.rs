@@ -12,7 +12,7 @@ const VERSION: u8 = 1;
 
 /// What a member knows of its copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Mark {
+pub struct SlotMark {
     /// The group that has the slot.
     pub group: GroupId,
     /// See [`Slot::id`](super::registry::Slot::id).
@@ -26,7 +26,7 @@ pub struct Mark {
 }
 
 fields!(GroupId { 0 });
-fields!(Mark {
+fields!(SlotMark {
     group,
     id,
     since,
@@ -34,9 +34,9 @@ fields!(Mark {
     is_original
 });
 
-impl Mark {
+impl SlotMark {
     /// Reads the mark in a slot's folder, if there is one.
-    pub fn read(folder: &Path) -> io::Result<Option<Mark>> {
+    pub fn read(folder: &Path) -> io::Result<Option<SlotMark>> {
         let bytes = match std::fs::read(folder.join(NAME)) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read?,

@@ -1,9 +1,9 @@
-use super::mark::Mark;
+use super::mark::SlotMark;
 use super::position::{self, Lsn, Output};
 use super::registry::{self, Hold, NO_TWO_PHASE, Request, Slot};
 use super::table_sync::{self, Presence};
 use super::trail::{STEPS_MAX, Trail};
-use super::wal::{Place, Record, Search};
+use super::wal::{Record, WalPoint, WalSearch};
 use crate::codec::Codec;
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::limits::FAILOVER_SLOTS_MAX;
@@ -94,8 +94,8 @@ fn wal(turns: &[Turn], noise: &[u8]) -> Wal {
         .collect()
 }
 
-fn search(wal: &Wal, consumed: Gid, confirmed: Gid, from: Lsn, logged: usize) -> Place {
-    let mut search = Search::new(consumed, confirmed, from);
+fn search(wal: &Wal, consumed: Gid, confirmed: Gid, from: Lsn, logged: usize) -> WalPoint {
+    let mut search = WalSearch::new(consumed, confirmed, from);
     let mut rest = wal.iter().filter(|(_, end, _)| *end > from);
     let found = rest.find_map(|(record, end, _)| search.read(*record, *end));
     found.unwrap_or_else(|| search.at_end(Gid(logged as u64)))
@@ -211,7 +211,7 @@ fn a_message_outside_of_transactions_is_kept_until_a_later_gid_is_consumed() {
         .zip(1..)
         .map(|(record, end)| (record, end, None))
         .collect();
-    let place = |lsn, gid| Place { lsn, gid: Gid(gid) };
+    let place = |lsn, gid| WalPoint { lsn, gid: Gid(gid) };
     assert_eq!(search(&wal, Gid(1), Gid(1), 0, 2), place(2, 1));
     assert_eq!(search(&wal, Gid(1), Gid(2), 0, 2), place(2, 1));
     assert_eq!(search(&wal, Gid(2), Gid(2), 0, 2), place(6, 2));
@@ -227,7 +227,7 @@ fn a_message_outside_of_transactions_is_kept_until_a_later_gid_is_consumed() {
 
 #[test]
 fn a_rollback_names_the_position_and_the_xid_of_its_prepare() {
-    let mut trail = Trail::new(Place {
+    let mut trail = Trail::new(WalPoint {
         lsn: 50,
         gid: Gid(5),
     });
@@ -350,8 +350,8 @@ fn a_mark_is_read_as_written_and_damage_is_found() {
     let folder = &std::env::temp_dir().join(format!("pgr-mark-{}", std::process::id()));
     std::fs::create_dir_all(folder).expect("a folder");
     let file = folder.join("group");
-    assert_eq!(Mark::read(folder).expect("no file"), None);
-    let mark = Mark {
+    assert_eq!(SlotMark::read(folder).expect("no file"), None);
+    let mark = SlotMark {
         group: GroupId(7),
         id: Gid(8),
         since: Gid(9),
@@ -359,14 +359,14 @@ fn a_mark_is_read_as_written_and_damage_is_found() {
         is_original: true,
     };
     mark.write(folder).expect("write");
-    assert_eq!(Mark::read(folder).expect("read"), Some(mark));
+    assert_eq!(SlotMark::read(folder).expect("read"), Some(mark));
     let whole = std::fs::read(&file).expect("read");
     for at in 0..whole.len() {
         let mut changed = whole.clone();
         changed[at] ^= 1;
         for bytes in [&changed[..], &whole[..at]] {
             std::fs::write(&file, bytes).expect("write");
-            assert!(Mark::read(folder).is_err(), "byte {at}");
+            assert!(SlotMark::read(folder).is_err(), "byte {at}");
         }
     }
     std::fs::remove_dir_all(folder).expect("remove");

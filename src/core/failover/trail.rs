@@ -2,7 +2,7 @@
 //! yet, with their LSNs. It translates between the consumer's positions and this member's LSNs.
 
 use super::position::{self, Lsn, Output};
-use super::wal::{Event, Labels, Place, Record};
+use super::wal::{Event, Labels, Record, WalPoint};
 use crate::ids::Gid;
 use std::collections::VecDeque;
 
@@ -34,7 +34,7 @@ pub struct Trail {
 impl Trail {
     /// Creates the trail for a consumer whose output starts at this place.
     #[must_use]
-    pub fn new(start: Place) -> Trail {
+    pub fn new(start: WalPoint) -> Trail {
         Trail {
             labels: Labels::default(),
             steps: VecDeque::from([Step {
@@ -112,10 +112,10 @@ impl Trail {
 
     /// Notes that the consumer has stored everything up to a GID. Returns how far the slot may
     /// move. It never passes what was decoded, whatever the consumer says.
-    pub fn confirm(&mut self, gid: Gid, sent: Lsn) -> Option<Place> {
+    pub fn confirm(&mut self, gid: Gid, sent: Lsn) -> Option<WalPoint> {
         self.steps.drain(..self.index(gid)?);
         let step = self.steps[0];
-        Some(Place {
+        Some(WalPoint {
             lsn: step.until.unwrap_or(sent.max(step.from)),
             gid: step.gid,
         })

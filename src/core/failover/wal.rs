@@ -94,7 +94,7 @@ impl Labels {
 
 /// A place in WAL, and the last GID before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct WalPoint {
     /// The end of a record.
     pub lsn: Lsn,
     /// The last GID before `lsn`.
@@ -103,29 +103,29 @@ pub struct Place {
 
 /// Searches for the last place from which a consumer misses nothing.
 #[derive(Debug)]
-pub struct Search {
+pub struct WalSearch {
     labels: Labels,
     consumed: Gid,
     confirmed: Gid,
     not_before: Lsn,
-    found: Place,
+    found: WalPoint,
     /// Whether an `Event::Local` that the consumer still needs follows `found`, which must then
     /// stay where it is.
     is_pinned: bool,
 }
 
-impl Search {
+impl WalSearch {
     /// Begins a search for a consumer that has all transactions up to `consumed`, and all WAL
     /// before `not_before`. The GIDs after `consumed`, up to `confirmed`, have no output.
     #[must_use]
-    pub fn new(consumed: Gid, confirmed: Gid, not_before: Lsn) -> Search {
+    pub fn new(consumed: Gid, confirmed: Gid, not_before: Lsn) -> WalSearch {
         let confirmed = confirmed.max(consumed);
-        Search {
+        WalSearch {
             labels: Labels::default(),
             consumed,
             confirmed,
             not_before,
-            found: Place {
+            found: WalPoint {
                 lsn: not_before,
                 gid: confirmed,
             },
@@ -135,7 +135,7 @@ impl Search {
 
     /// Takes the next record, which ends at `end`. Returns the result of the search once it is
     /// known to lie before this record.
-    pub fn read(&mut self, record: Record, end: Lsn) -> Option<Place> {
+    pub fn read(&mut self, record: Record, end: Lsn) -> Option<WalPoint> {
         let event = self.labels.read(record);
         match event.gid() {
             Some(gid) if end <= self.not_before => {
@@ -160,8 +160,8 @@ impl Search {
     /// The result of the search if the WAL has ended before `read` returned one. `logged` is a GID
     /// whose commit record was written before the search began.
     #[must_use]
-    pub fn at_end(self, logged: Gid) -> Place {
-        Place {
+    pub fn at_end(self, logged: Gid) -> WalPoint {
+        WalPoint {
             gid: self.found.gid.max(logged),
             ..self.found
         }

@@ -30,7 +30,7 @@ pub struct Definition {
 
 /// Position of an index's values in the tuple.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct ValuePositions {
     /// Position of the predicate's value, which is null if the row does not meet the predicate.
     pub predicate: Option<usize>,
     /// Position of the first expression.
@@ -47,7 +47,7 @@ pub struct Shape {
     /// Storage of all values.
     pub attrs: Attrs,
     /// Position of the values of each definition, by ascending digest.
-    places: Vec<(u64, Place)>,
+    places: Vec<(u64, ValuePositions)>,
 }
 
 impl Shape {
@@ -64,7 +64,7 @@ impl Shape {
             digest = digest.number(definition.digest);
             let predicate = definition.has_predicate.then_some(attrs.len());
             attrs.extend(predicate.map(|_| MET));
-            let place = Place {
+            let place = ValuePositions {
                 predicate,
                 first: attrs.len(),
                 count: definition.expressions.len(),
@@ -81,7 +81,7 @@ impl Shape {
 
     /// Number of a definition in the order of the values, and the position of its values.
     #[must_use]
-    pub fn place(&self, digest: u64) -> Option<(usize, Place)> {
+    pub fn place(&self, digest: u64) -> Option<(usize, ValuePositions)> {
         let at = self.places.binary_search_by_key(&digest, |p| p.0).ok()?;
         Some((at, self.places[at].1))
     }
@@ -93,7 +93,7 @@ impl Shape {
     }
 
     /// Position of the values of each definition.
-    pub fn places(&self) -> impl ExactSizeIterator<Item = Place> {
+    pub fn places(&self) -> impl ExactSizeIterator<Item = ValuePositions> {
         self.places.iter().map(|p| p.1)
     }
 }
@@ -127,7 +127,7 @@ mod tests {
         let all = [definition(9, true, 1), definition(3, false, 2)];
         let shape = Shape::of(&all).expect("values");
         assert_eq!(shape.attrs[..], [INT4, INT4, MET, INT4]);
-        let place = |predicate, first, count| Place {
+        let place = |predicate, first, count| ValuePositions {
             predicate,
             first,
             count,

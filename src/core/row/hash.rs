@@ -1,6 +1,6 @@
 //! Hash of a row, by which members compare their tables.
 
-use super::image::{self, Part};
+use super::image::{self, ComparedPart};
 use super::layout::{self, Attrs, Malformed};
 use rapidhash::v3::rapidhash_v3;
 
@@ -44,10 +44,10 @@ pub fn hash<'a, E: From<Malformed>>(
             (4, Some(&[a, b, c, d])) => u64::from(u32::from_le_bytes([a, b, c, d])),
             (8, Some(&[a, b, c, d, e, f, g, h])) => u64::from_le_bytes([a, b, c, d, e, f, g, h]),
             _ => match image::part(attr, value, WHOLE_MAX) {
-                Part::Null => MULTIPLIER,
-                Part::Size(len) => len as u64,
-                Part::Content(bytes) => rapidhash_v3(bytes),
-                Part::Toasted(value) => rapidhash_v3(flat(value)?),
+                ComparedPart::Null => MULTIPLIER,
+                ComparedPart::Size(len) => len as u64,
+                ComparedPart::Content(bytes) => rapidhash_v3(bytes),
+                ComparedPart::Toasted(value) => rapidhash_v3(flat(value)?),
             },
         };
         hash = (hash ^ value).wrapping_mul(MULTIPLIER).rotate_left(29);

@@ -61,7 +61,7 @@ fn plain_len(attr: Attr, value: &[u8]) -> Option<usize> {
 }
 
 /// What counts of a value when rows are compared quickly.
-pub enum Part<'a> {
+pub enum ComparedPart<'a> {
     /// It is null.
     Null,
     /// It is longer than the limit, and only its size counts.
@@ -74,13 +74,13 @@ pub enum Part<'a> {
 
 /// The part of a value that counts; see [`digest`].
 #[must_use]
-pub fn part(attr: Attr, value: Option<&[u8]>, whole_max: usize) -> Part<'_> {
+pub fn part(attr: Attr, value: Option<&[u8]>, whole_max: usize) -> ComparedPart<'_> {
     let Some(value) = value else {
-        return Part::Null;
+        return ComparedPart::Null;
     };
     match plain_len(attr, value) {
-        Some(len) if len > whole_max => Part::Size(len),
-        _ => plain(attr, value).map_or(Part::Toasted(value), Part::Content),
+        Some(len) if len > whole_max => ComparedPart::Size(len),
+        _ => plain(attr, value).map_or(ComparedPart::Toasted(value), ComparedPart::Content),
     }
 }
 
@@ -96,10 +96,10 @@ pub fn digest<'a, E>(
     let mut digest = start;
     for (i, attr) in attrs.iter().enumerate() {
         digest = match part(*attr, row.of(i, *attr), whole_max) {
-            Part::Null => digest.number(0),
-            Part::Size(len) => digest.number(1).number(len as u64),
-            Part::Content(bytes) => digest.number(2).bytes(bytes),
-            Part::Toasted(value) => digest.number(2).bytes(flat(value)?),
+            ComparedPart::Null => digest.number(0),
+            ComparedPart::Size(len) => digest.number(1).number(len as u64),
+            ComparedPart::Content(bytes) => digest.number(2).bytes(bytes),
+            ComparedPart::Toasted(value) => digest.number(2).bytes(flat(value)?),
         };
     }
     Ok(digest.finish())

@@ -31,7 +31,7 @@ use std::{fmt, io};
 
 /// Reason for the end of the loop.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum End {
+pub enum LoopExit {
     /// The host has requested it. The member will restart.
     Stopped,
     /// The member has left the group.
@@ -40,12 +40,12 @@ pub enum End {
     Failed(String, RecoveryAction),
 }
 
-impl fmt::Display for End {
+impl fmt::Display for LoopExit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            End::Stopped => f.write_str("stopped"),
-            End::Left => f.write_str("left the group"),
-            End::Failed(why, _) => f.write_str(why),
+            LoopExit::Stopped => f.write_str("stopped"),
+            LoopExit::Left => f.write_str("left the group"),
+            LoopExit::Failed(why, _) => f.write_str(why),
         }
     }
 }
@@ -101,7 +101,7 @@ pub struct Loop<H, G, S: Server> {
     quota: CpuQuota,
     /// How many more messages the engine waits for, and for how long.
     awaited: Option<(usize, Duration)>,
-    end: Option<End>,
+    end: Option<LoopExit>,
     // Buffers of one turn. Between two turns only `events` may have content.
     completions: Vec<Completion>,
     inputs: Vec<Input>,
@@ -161,7 +161,7 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
     }
 
     /// Runs until the host requests an end, or the member leaves or fails.
-    pub fn run(&mut self) -> End {
+    pub fn run(&mut self) -> LoopExit {
         loop {
             if let Some(end) = self.turn(tick()) {
                 return end;
@@ -171,10 +171,10 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
 
     /// Handles everything that has arrived, then sleeps once. The sleep ends after `sleep_max` or
     /// at the next tick, whichever is earlier.
-    pub fn turn(&mut self, sleep_max: Duration) -> Option<End> {
+    pub fn turn(&mut self, sleep_max: Duration) -> Option<LoopExit> {
         if self.end.is_none() && self.must_stop() {
             self.stop();
-            self.end = Some(End::Stopped);
+            self.end = Some(LoopExit::Stopped);
         }
         if self.end.is_none() {
             self.tick();
@@ -214,7 +214,7 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
 
     /// Ends the incarnation; see [`Replica::close`].
     pub fn close(&mut self) -> Option<Saved> {
-        self.replica.close(self.end == Some(End::Left))
+        self.replica.close(self.end == Some(LoopExit::Left))
     }
 
     /// The host.
@@ -342,10 +342,10 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
             Effect::State(GroupState::Left, _) => {
                 self.host.carry_out(effect);
                 self.stop();
-                self.end = Some(End::Left);
+                self.end = Some(LoopExit::Left);
             }
             Effect::Fail(ref reason, cure) => {
-                self.end = Some(End::Failed(reason.clone(), cure));
+                self.end = Some(LoopExit::Failed(reason.clone(), cure));
                 self.host.carry_out(effect);
                 self.peers.close_all(&mut *self.backend);
             }

@@ -14,7 +14,7 @@ use super::open_segment::OpenSegment;
 use super::segments::{LogFailure, SegmentMaker};
 use crate::gcs::egcs::log::Record;
 use crate::gcs::egcs::segment::file_name;
-use crate::gcs::egcs::writer::{Step, Writer};
+use crate::gcs::egcs::writer::{SegmentStep, Writer};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -34,7 +34,7 @@ pub struct LogFiles {
     /// Appends that wait for the next batch.
     waiting: Vec<(u64, Vec<Record>)>,
     /// Remaining steps of the current batch.
-    steps: VecDeque<Step>,
+    steps: VecDeque<SegmentStep>,
     /// Newest append in the current batch.
     covers: Option<u64>,
     /// Size of the largest entry in the current batch.
@@ -182,14 +182,14 @@ impl LogFiles {
     /// Begins the first step. Returns `false` if it must wait for its segment.
     fn begin_step(&mut self, backend: &mut dyn Backend) -> Result<bool, LogFailure> {
         match self.steps.front().expect("there is one") {
-            &Step::Create { segment, bytes } => {
+            &SegmentStep::Create { segment, bytes } => {
                 let Some(file) = self.maker.take(segment, bytes) else {
                     return Ok(false);
                 };
                 self.open = Some(self.open_segment(segment, Some(file))?);
                 self.steps.pop_front();
             }
-            &Step::Write { segment, .. } | &Step::Sync { segment } => {
+            &SegmentStep::Write { segment, .. } | &SegmentStep::Sync { segment } => {
                 let mut open = match self.open.take() {
                     Some(open) if open.number == segment => open,
                     _ => self.open_segment(segment, None)?,
@@ -248,18 +248,18 @@ impl LogFiles {
 
 /// Combines the first steps if they write adjacent bytes of one segment. They need one write, and
 /// one sync at the end.
-fn join(steps: &mut VecDeque<Step>, segment: u64) -> (u64, Vec<Bytes>, Flush) {
+fn join(steps: &mut VecDeque<SegmentStep>, segment: u64) -> (u64, Vec<Bytes>, Flush) {
     let (mut start, mut end, mut data, mut flush) = (0, None, Vec::new(), Flush::No);
     while let Some(step) = steps.front() {
         match step {
-            Step::Write {
+            SegmentStep::Write {
                 segment: s, offset, ..
             } if *s == segment && end.is_none_or(|end| end == *offset) => {}
-            Step::Sync { segment: s } if *s == segment => {}
+            SegmentStep::Sync { segment: s } if *s == segment => {}
             _ => break,
         }
         match steps.pop_front().expect("just seen") {
-            Step::Write { offset, bytes, .. } => {
+            SegmentStep::Write { offset, bytes, .. } => {
                 if end.is_none() {
                     start = offset;
                 }
@@ -267,8 +267,8 @@ fn join(steps: &mut VecDeque<Step>, segment: u64) -> (u64, Vec<Bytes>, Flush) {
                 data.push(Bytes::from(bytes));
                 flush = Flush::No;
             }
-            Step::Sync { .. } => flush = Flush::Content,
-            Step::Create { .. } => unreachable!("it ends the run"),
+            SegmentStep::Sync { .. } => flush = Flush::Content,
+            SegmentStep::Create { .. } => unreachable!("it ends the run"),
         }
     }
     (start, data, flush)

@@ -18,18 +18,18 @@ const PAUSE_TICKS: u32 = 10;
 
 /// Where a server is to be reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct MemberAddress {
     /// The address for the other members.
     pub address: String,
     /// The address on which it listens.
     pub listen: SocketAddr,
 }
 
-impl Place {
+impl MemberAddress {
     /// The place of this server in a network. Joins it if necessary, which can take a while.
-    pub fn find(network: &Network) -> Result<Place, String> {
+    pub fn find(network: &Network) -> Result<MemberAddress, String> {
         let Network::Tcp { listen, .. } = network else {
-            return Ok(Place {
+            return Ok(MemberAddress {
                 address: transport::join(network).map_err(|e| e.to_string())?,
                 listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             });
@@ -37,13 +37,13 @@ impl Place {
         let address = network.advertised().unwrap_or(listen).to_string();
         let listen = resolve::first(&listen.to_string())
             .map_err(|e| format!("could not find address {listen}: {e}"))?;
-        Ok(Place { address, listen })
+        Ok(MemberAddress { address, listen })
     }
 }
 
 enum State {
-    Joining(Task<Place>),
-    There(Place),
+    Joining(Task<MemberAddress>),
+    There(MemberAddress),
     /// The reason, and the ticks since.
     Failed(String, u32),
 }
@@ -61,7 +61,7 @@ pub struct Places(Vec<Presence>);
 impl Places {
     /// Begins with the network in which the member listens already.
     #[must_use]
-    pub fn new(network: Network, place: Place) -> Places {
+    pub fn new(network: Network, place: MemberAddress) -> Places {
         transport::listens_at(&network, place.listen);
         Places(vec![Presence {
             network,
@@ -81,7 +81,8 @@ impl Places {
     pub fn enter(&mut self, network: &Network) -> Attempt<String> {
         let Some(presence) = self.0.iter_mut().find(|p| p.network.is_same_place(network)) else {
             let there = network.clone();
-            let state = State::Joining(Task::spawn("pgr move", move || Place::find(&there)));
+            let state =
+                State::Joining(Task::spawn("pgr move", move || MemberAddress::find(&there)));
             self.0.push(Presence {
                 network: network.clone(),
                 state,
@@ -134,10 +135,10 @@ impl Presence {
         self.state = match found {
             Poll::Pending => return,
             Poll::Ready(Err(why)) => State::Failed(why, 0),
-            Poll::Ready(Ok(Place { address, listen })) => match listeners.add(listen) {
+            Poll::Ready(Ok(MemberAddress { address, listen })) => match listeners.add(listen) {
                 Ok(listen) => {
                     transport::listens_at(&self.network, listen);
-                    State::There(Place { address, listen })
+                    State::There(MemberAddress { address, listen })
                 }
                 Err(e) => State::Failed(format!("could not listen on {listen}: {e}"), 0),
             },

@@ -86,7 +86,7 @@ pub struct KeyTruncations {
 
 /// When and where a key was appended. The default is a key that was never appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Place {
+pub struct KeyStamp {
     number: u64,
     /// How many keys there were, up to and including this one.
     keys: u32,
@@ -127,14 +127,14 @@ impl KeyTruncations {
 
     /// Place of the last of `keys` keys, or of a key known to be among them.
     #[must_use]
-    pub fn place(&self, keys: u32) -> Place {
+    pub fn place(&self, keys: u32) -> KeyStamp {
         let number = self.number;
-        Place { number, keys }
+        KeyStamp { number, keys }
     }
 
     /// Whether the key at `place` is still there.
     #[must_use]
-    pub fn keeps(&self, place: Place) -> bool {
+    pub fn keeps(&self, place: KeyStamp) -> bool {
         let first = self.cuts.iter().find(|cut| cut.0 > place.number);
         place.number >= self.begun && first.is_none_or(|cut| place.keys <= cut.1)
     }
@@ -275,7 +275,7 @@ mod tests {
                     prop_assert!(!there || cuts.keeps(*place) || rollbacks > CUTS_MAX, "key {}", key);
                 }
             }
-            prop_assert!(!cuts.keeps(Place::default()));
+            prop_assert!(!cuts.keeps(KeyStamp::default()));
         }
     }
 }

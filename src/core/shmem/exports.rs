@@ -12,14 +12,14 @@ use std::fmt;
 
 /// What PostgreSQL tells an importer of the exporting transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Source {
+pub struct SourceTransaction {
     /// Its `XactIsoLevel`.
     pub isolation: u8,
     /// Whether it is READ ONLY.
     pub is_read_only: bool,
 }
 
-fields!(Source {
+fields!(SourceTransaction {
     isolation,
     is_read_only
 });
@@ -32,7 +32,7 @@ pub enum Message {
         /// The export.
         id: u64,
         /// Its transaction.
-        source: Source,
+        source: SourceTransaction,
     },
     /// Its transaction has ended.
     End {
@@ -120,16 +120,16 @@ impl Export {
     }
 
     /// The exporting transaction.
-    pub fn source(&self) -> Source {
+    pub fn source(&self) -> SourceTransaction {
         let word = self.source.load(SeqCst);
-        Source {
+        SourceTransaction {
             isolation: (word >> 1) as u8,
             is_read_only: word & 1 != 0,
         }
     }
 
     /// Sets that.
-    pub fn set_source(&self, source: Source) {
+    pub fn set_source(&self, source: SourceTransaction) {
         let word = u32::from(source.isolation) << 1 | u32::from(source.is_read_only);
         self.source.store(word, SeqCst);
     }

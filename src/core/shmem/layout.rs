@@ -113,7 +113,7 @@ pub struct ProcSlot {
     pub has_remote_snapshot: AtomicU32,
     /// The [`Upkeep`](crate::shmem::part::Upkeep) that the process runs. Written by the process.
     pub maintenance: AtomicU32,
-    /// Its [`Part`](crate::shmem::part::Part). Written by the process, before `pid`.
+    /// Its [`ProcessKind`](crate::shmem::part::ProcessKind). Written by the process, before `pid`.
     pub part: AtomicU32,
     /// 1 while its transaction has strong locks on catalogs, and all are those of LOCK TABLE.
     /// Written by the process.

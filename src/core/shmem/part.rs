@@ -5,7 +5,7 @@ use super::sync::Ordering;
 
 /// How a process takes part in them. Helpers don't: they work for a session that has the locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Part {
+pub enum ProcessKind {
     /// A client's session, or the background worker of an extension.
     Session,
     /// A parallel worker of a session. Its weak locks pass the remote strong locks, like its
@@ -36,14 +36,14 @@ pub enum Upkeep {
 
 impl ProcSlot {
     /// How the process takes part, if it does.
-    pub fn part(&self) -> Option<Part> {
+    pub fn part(&self) -> Option<ProcessKind> {
         let all = [
-            Part::Session,
-            Part::Parallel,
-            Part::Autovacuum,
-            Part::MaintenanceWorker,
-            Part::Builder,
-            Part::Keeper,
+            ProcessKind::Session,
+            ProcessKind::Parallel,
+            ProcessKind::Autovacuum,
+            ProcessKind::MaintenanceWorker,
+            ProcessKind::Builder,
+            ProcessKind::Keeper,
         ];
         let word =
             (self.pid.load(Ordering::SeqCst) != 0).then(|| self.part.load(Ordering::SeqCst))?;

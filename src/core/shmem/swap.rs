@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// How far the statement is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stage {
+pub enum SwapStage {
     /// No session waits.
     Idle,
     /// Set by the session, after the settings.
@@ -26,14 +26,14 @@ pub enum Stage {
     Unknown,
 }
 
-const STAGES: [Stage; 7] = [
-    Stage::Idle,
-    Stage::Asked,
-    Stage::Prepared,
-    Stage::Decided,
-    Stage::Refused,
-    Stage::Switched,
-    Stage::Unknown,
+const STAGES: [SwapStage; 7] = [
+    SwapStage::Idle,
+    SwapStage::Asked,
+    SwapStage::Prepared,
+    SwapStage::Decided,
+    SwapStage::Refused,
+    SwapStage::Switched,
+    SwapStage::Unknown,
 ];
 
 type LongText = Text<{ SWAP_TEXT_BYTES_MAX / 8 }>;
@@ -54,7 +54,7 @@ pub struct SwapRequest {
 impl SwapRequest {
     /// Number and stage of the last request.
     #[must_use]
-    pub fn state(&self) -> (u64, Stage) {
+    pub fn state(&self) -> (u64, SwapStage) {
         let state = self.state.load(Ordering::SeqCst);
         (state >> 8, STAGES[(state & 0xff) as usize])
     }
@@ -73,7 +73,7 @@ impl SwapRequest {
             text.set(setting);
         }
         self.state
-            .store(pack(self.state().0 + 1, Stage::Asked), Ordering::SeqCst);
+            .store(pack(self.state().0 + 1, SwapStage::Asked), Ordering::SeqCst);
     }
 
     /// What the session has asked for.
@@ -90,7 +90,7 @@ impl SwapRequest {
     }
 
     /// Goes to another stage, unless the state has changed since it was read.
-    pub fn advance(&self, (number, from): (u64, Stage), to: Stage) {
+    pub fn advance(&self, (number, from): (u64, SwapStage), to: SwapStage) {
         let (from, to) = (pack(number, from), pack(number, to));
         let _ = self
             .state
@@ -103,6 +103,6 @@ impl SwapRequest {
     }
 }
 
-fn pack(number: u64, stage: Stage) -> u64 {
+fn pack(number: u64, stage: SwapStage) -> u64 {
     number << 8 | stage as u64
 }

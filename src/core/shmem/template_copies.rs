@@ -7,7 +7,7 @@ use crate::limits::TEMPLATE_COPIES_MAX;
 
 /// What is copied where.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Target {
+pub struct CopyTarget {
     /// OID of the new database.
     pub database: u32,
     /// OID of its template.
@@ -19,7 +19,7 @@ pub struct Target {
 /// How far a copy is. It never returns to an earlier stage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
-pub enum Stage {
+pub enum TemplateCopyStage {
     /// Its process has not begun.
     Claimed,
     /// The process is at work.
@@ -34,8 +34,8 @@ pub enum Stage {
     CalledOff,
 }
 
-impl Stage {
-    const ALL: [Stage; 6] = [
+impl TemplateCopyStage {
+    const ALL: [TemplateCopyStage; 6] = [
         Self::Claimed,
         Self::Copying,
         Self::Ready,
@@ -59,14 +59,14 @@ pub struct TemplateCopy {
     pub pid: AtomicU32,
     /// When the session has last asked for it, in µs of the monotonic clock.
     pub asked_at: AtomicU64,
-    /// SQLSTATE and message of [`Stage::Failed`].
+    /// SQLSTATE and message of [`TemplateCopyStage::Failed`].
     pub error: (Text<1>, Text),
 }
 
 impl TemplateCopy {
     /// What it is of.
-    pub fn target(&self) -> Target {
-        Target {
+    pub fn target(&self) -> CopyTarget {
+        CopyTarget {
             database: self.database.load(SeqCst),
             template: self.template.load(SeqCst),
             tablespace: self.tablespace.load(SeqCst),
@@ -74,12 +74,12 @@ impl TemplateCopy {
     }
 
     /// How far it is.
-    pub fn stage(&self) -> Stage {
-        Stage::ALL[self.stage.load(SeqCst) as usize]
+    pub fn stage(&self) -> TemplateCopyStage {
+        TemplateCopyStage::ALL[self.stage.load(SeqCst) as usize]
     }
 
     /// Moves it to the stage `to`. Returns false if it is not at `from`.
-    pub fn advance(&self, from: Stage, to: Stage) -> bool {
+    pub fn advance(&self, from: TemplateCopyStage, to: TemplateCopyStage) -> bool {
         (self.stage)
             .compare_exchange(from as u32, to as u32, SeqCst, SeqCst)
             .is_ok()
@@ -87,9 +87,13 @@ impl TemplateCopy {
 
     /// Calls off a copy that has begun. Returns false if it is taken, or was called off before.
     pub fn call_off(&self) -> bool {
-        [Stage::Copying, Stage::Ready, Stage::Failed]
-            .into_iter()
-            .any(|from| self.advance(from, Stage::CalledOff))
+        [
+            TemplateCopyStage::Copying,
+            TemplateCopyStage::Ready,
+            TemplateCopyStage::Failed,
+        ]
+        .into_iter()
+        .any(|from| self.advance(from, TemplateCopyStage::CalledOff))
     }
 
     /// Gives the place back.
@@ -107,9 +111,9 @@ pub struct TemplateCopies(Array<TemplateCopy, TEMPLATE_COPIES_MAX>);
 
 impl TemplateCopies {
     /// Takes a place, if one is free. One helper at a time may call this.
-    pub fn claim(&self, target: Target) -> Option<&TemplateCopy> {
+    pub fn claim(&self, target: CopyTarget) -> Option<&TemplateCopy> {
         let place = self.find(0)?;
-        place.stage.store(Stage::Claimed as u32, SeqCst);
+        place.stage.store(TemplateCopyStage::Claimed as u32, SeqCst);
         place.tablespace.store(target.tablespace, SeqCst);
         place.template.store(target.template, SeqCst);
         place.database.store(target.database, SeqCst);
@@ -131,8 +135,8 @@ impl TemplateCopies {
 mod tests {
     use super::*;
 
-    const fn target(database: u32) -> Target {
-        Target {
+    const fn target(database: u32) -> CopyTarget {
+        CopyTarget {
             database,
             template: 7,
             tablespace: 0,
@@ -144,11 +148,16 @@ mod tests {
         let all = TemplateCopies::default();
         let [taken, spoilt] = [1, 2].map(|oid| all.claim(target(oid)).expect("a place"));
         for copy in [taken, spoilt] {
-            assert!(copy.advance(Stage::Claimed, Stage::Copying));
-            assert!(copy.advance(Stage::Copying, Stage::Ready));
+            assert!(copy.advance(TemplateCopyStage::Claimed, TemplateCopyStage::Copying));
+            assert!(copy.advance(TemplateCopyStage::Copying, TemplateCopyStage::Ready));
         }
-        assert!(taken.advance(Stage::Ready, Stage::Taken) && !taken.call_off());
-        assert!(spoilt.call_off() && !spoilt.advance(Stage::Ready, Stage::Taken));
+        assert!(
+            taken.advance(TemplateCopyStage::Ready, TemplateCopyStage::Taken) && !taken.call_off()
+        );
+        assert!(
+            spoilt.call_off()
+                && !spoilt.advance(TemplateCopyStage::Ready, TemplateCopyStage::Taken)
+        );
     }
 
     #[test]
@@ -157,10 +166,13 @@ mod tests {
         let claimed = (1..).map_while(|oid| all.claim(target(oid)));
         assert_eq!(claimed.count(), TEMPLATE_COPIES_MAX);
         let place = all.find(3).expect("it was claimed");
-        assert!(place.advance(Stage::Claimed, Stage::Copying));
+        assert!(place.advance(TemplateCopyStage::Claimed, TemplateCopyStage::Copying));
         place.free();
         assert_eq!(all.of(7).count(), TEMPLATE_COPIES_MAX - 1);
         let next = all.claim(target(99)).expect("the free place");
-        assert_eq!((next.target(), next.stage()), (target(99), Stage::Claimed));
+        assert_eq!(
+            (next.target(), next.stage()),
+            (target(99), TemplateCopyStage::Claimed)
+        );
     }
 }

@@ -4,7 +4,7 @@ use super::requests;
 use crate::member::admission::enter;
 use crate::member::interrupts::{self, ending};
 use crate::member::resync::guest::{self, GoOn};
-use crate::member::resync::own_data::Search;
+use crate::member::resync::own_data::OwnDataSearch;
 use crate::member::resync::{self};
 use crate::member::site::{self, all_seeds, configured, site_of};
 use crate::member::{backup, no_data, rejoin};
@@ -171,7 +171,7 @@ fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attem
     let (seed, state) = guest::find(&site, &seeds, GroupId::ANY, go_on)?;
     *pause = LONG_PAUSE;
     site.disk().map_err(|e| e.to_string())?;
-    guest::await_verdict(&mut Search::default(), go_on)?;
+    guest::await_verdict(&mut OwnDataSearch::default(), go_on)?;
     if site.role != MemberRole::Witness {
         return Err(guest::replace_data(
             &site,
@@ -202,7 +202,7 @@ fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attem
 fn join_again(group: GroupId, go_on: GoOn<'_>) -> Attempt {
     let site = site::describe(false)?;
     if site.role != MemberRole::Witness {
-        guest::await_verdict(&mut Search::default(), go_on)?;
+        guest::await_verdict(&mut OwnDataSearch::default(), go_on)?;
     }
     let (seed, state) = guest::find(&site, &rotated_seeds(&configured()?), group, go_on)?;
     match site.role {

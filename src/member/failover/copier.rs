@@ -6,7 +6,7 @@ use crate::pg::text::c_string;
 use crate::pg::{self, elog, latch, shmem, slots, sys, transaction};
 use crate::process::failover;
 use crate::worker::inquiry;
-use pgr_core::failover::mark::Mark;
+use pgr_core::failover::mark::SlotMark;
 use pgr_core::failover::registry::{NO_TWO_PHASE, Slot};
 use pgr_core::ids::Oid;
 use std::ffi::c_int;
@@ -54,7 +54,7 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
 fn copy(slot: &Slot) -> Result<()> {
     slots::create(&c_string(&slot.name)?, &c_string(&slot.plugin)?)?;
     let local = slots::acquired();
-    let mark = Mark {
+    let mark = SlotMark {
         group: shmem::group().id(),
         id: slot.id,
         since: failover::first_gid(&local)?,

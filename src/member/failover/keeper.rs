@@ -12,7 +12,7 @@ use crate::pg::{self, decoding, elog, group_locks, guc, schema, shmem, sys, tran
 use crate::process::wait::{self, Topic, Wait};
 use crate::process::{databases, disks, failover};
 use crate::worker::detached::Sent;
-use pgr_core::failover::mark::Mark;
+use pgr_core::failover::mark::SlotMark;
 use pgr_core::failover::position::Lsn;
 use pgr_core::failover::registry::{Hold, Request, Slot};
 use pgr_core::group_state::GroupState;
@@ -110,7 +110,7 @@ pub fn main() -> Result<()> {
 /// A slot of this server, and its mark if it is a copy.
 struct Marked {
     local: LocalSlot,
-    mark: Option<Mark>,
+    mark: Option<SlotMark>,
 }
 
 impl Marked {
@@ -270,7 +270,7 @@ impl Keeper {
     }
 
     /// Moves a copy to where its slot is, so that it keeps no more WAL than the consumer needs.
-    fn keep(&mut self, local: &LocalSlot, mark: Mark, slot: &Slot) -> Result<()> {
+    fn keep(&mut self, local: &LocalSlot, mark: SlotMark, slot: &Slot) -> Result<()> {
         let notes = self.notes.entry(slot.id).or_default();
         if local.is_invalid {
             // A new copy is of use only if the consumer goes on elsewhere.
@@ -314,7 +314,7 @@ impl Keeper {
 fn with_acquired(
     seen: &LocalSlot,
     id: Gid,
-    work: impl FnOnce(&LocalSlot, Mark) -> Result<()>,
+    work: impl FnOnce(&LocalSlot, SlotMark) -> Result<()>,
 ) -> Result<()> {
     transaction::begin()?;
     let attempt = || {

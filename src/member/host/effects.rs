@@ -3,7 +3,7 @@
 use super::{PgHost, own_dir};
 use crate::member::postgres::Postgres;
 use crate::member::resync::Resyncer;
-use crate::member::resync::transfers::End;
+use crate::member::resync::transfers::TransferEnd;
 use crate::member::{cancels, collations, subscription};
 use crate::pg::background::Background;
 use crate::pg::victim::{self, Cause, Local};
@@ -75,7 +75,7 @@ impl PgHost {
                 self.moving.delivered(seq, from, content);
                 wait::notify(Topic::Group);
             }
-            Effect::Transfer(from, frame) => self.transfers.frame(End::Member(from), frame),
+            Effect::Transfer(from, frame) => self.transfers.frame(TransferEnd::Member(from), frame),
             Effect::Log(Severity::Log, news) => tell(sys::LOG, &news),
             Effect::Log(Severity::Warning, news) => tell(sys::WARNING, &news),
             Effect::Stalled(true) => tell(sys::WARNING, &disks::problem()),
@@ -282,6 +282,7 @@ fn remember(others: &[MemberInfo]) {
 fn committed_xid(request: &ApplyRequest<Bytes>) -> Option<u64> {
     let changeset = Changeset::reopen(&request.changeset, request.outline);
     // A transaction that is prepared may still be rolled back.
-    let commits = |c: &Changeset| !matches!(pins::Step::of(c), Some(pins::Step::Prepare { .. }));
+    let commits =
+        |c: &Changeset| !matches!(pins::PinStep::of(c), Some(pins::PinStep::Prepare { .. }));
     Some(changeset.ok().filter(commits)?.header().xid).filter(|xid| *xid != 0)
 }

@@ -3,8 +3,8 @@
 //! Such a server connects as a guest, for which it needs only the secret. It has no other work, so
 //! this code waits. The copy takes the same way as that of a member that still votes.
 
-use super::own_data::{Replaceability, Search};
-use super::transfers::{End, Transfers};
+use super::own_data::{OwnDataSearch, Replaceability};
+use super::transfers::{TransferEnd, Transfers};
 use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
 use pgr_core::datadir::group_file::State;
@@ -50,7 +50,7 @@ pub fn find(
 }
 
 /// Waits until it is known that this server has nothing to lose.
-pub fn await_verdict(search: &mut Search, go_on: GoOn<'_>) -> Result<(), String> {
+pub fn await_verdict(search: &mut OwnDataSearch, go_on: GoOn<'_>) -> Result<(), String> {
     let look = || match check(go_on, None).map(|()| search.poll()) {
         Ok(Replaceability::Pending) => None,
         Ok(Replaceability::Replaceable) => Some(Ok(())),
@@ -74,7 +74,7 @@ pub fn replace_data(
     successor: Successor,
     go_on: GoOn<'_>,
 ) -> String {
-    let mut search = Search::default();
+    let mut search = OwnDataSearch::default();
     let taken = receive(site, seed, group, go_on).and_then(|()| {
         search.seal();
         await_verdict(&mut search, go_on)?;
@@ -94,7 +94,7 @@ fn receive(site: &Site, seed: &str, group: GroupId, go_on: GoOn<'_>) -> Result<(
     let lost = |e: std::io::Error| format!("{seed}: {e}");
     let mut guest = Guest::connect(site, seed, group, go_on).map_err(lost)?;
     let (mut transfers, mut ticked) = (Transfers::default(), Instant::now());
-    transfers.take(End::Guest(0), Gid::ZERO)?;
+    transfers.take(TransferEnd::Guest(0), Gid::ZERO)?;
     loop {
         if ticked.elapsed() >= TICK {
             ticked = Instant::now();
@@ -108,7 +108,7 @@ fn receive(site: &Site, seed: &str, group: GroupId, go_on: GoOn<'_>) -> Result<(
             return outcome;
         }
         if let Some(frame) = sent.and_then(|()| guest.receive()).map_err(lost)? {
-            transfers.frame(End::Guest(0), frame);
+            transfers.frame(TransferEnd::Guest(0), frame);
         }
     }
 }

@@ -111,7 +111,7 @@ pub enum Replaceability {
 
 /// The coordinator's search. It never waits.
 #[derive(Default)]
-pub struct Search {
+pub struct OwnDataSearch {
     /// Databases that are not in the group's list, and have nothing to lose.
     dispensable: BTreeSet<u32>,
     running: Option<(u32, ToProcess)>,
@@ -119,7 +119,7 @@ pub struct Search {
     decided: Option<Instant>,
 }
 
-impl Search {
+impl OwnDataSearch {
     /// Goes on, and returns the last verdict.
     pub fn poll(&mut self) -> Replaceability {
         if self.decided.is_none_or(|at| at.elapsed() >= INTERVAL) {
@@ -158,7 +158,7 @@ impl Search {
 
     /// Seals the server, and begins again.
     pub fn seal(&mut self) {
-        *self = Search::default();
+        *self = OwnDataSearch::default();
         shmem::server().is_sealed.store(1, SeqCst);
     }
 

@@ -15,24 +15,24 @@ use std::sync::atomic::Ordering::SeqCst;
 
 /// The other end of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum TransferEnd {
     /// Both servers are members.
     Member(MemberId),
     /// One of them is a guest of the other, on the connection with this number.
     Guest(u64),
 }
 
-impl fmt::Display for End {
+impl fmt::Display for TransferEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            End::Member(member) => write!(f, "member {member}"),
-            End::Guest(_) => f.write_str("a server that joins"),
+            TransferEnd::Member(member) => write!(f, "member {member}"),
+            TransferEnd::Guest(_) => f.write_str("a server that joins"),
         }
     }
 }
 
 /// That end, and the number of the transfer.
-type Peer = (End, u64);
+type Peer = (TransferEnd, u64);
 
 struct Giving {
     peer: Peer,
@@ -93,13 +93,13 @@ pub struct Transfers {
 impl Transfers {
     fn send(&mut self, (to, transfer): Peer, frame: &Frame) {
         match to {
-            End::Member(to) => self.frames.push((to, frame.encode(transfer))),
-            End::Guest(to) => self.guest_frames.push((to, frame.encode(transfer))),
+            TransferEnd::Member(to) => self.frames.push((to, frame.encode(transfer))),
+            TransferEnd::Guest(to) => self.guest_frames.push((to, frame.encode(transfer))),
         }
     }
 
     /// Begins to take a copy that has `gid`.
-    pub fn take(&mut self, provider: End, gid: Gid) -> Result<(), String> {
+    pub fn take(&mut self, provider: TransferEnd, gid: Gid) -> Result<(), String> {
         let peer = (provider, backend::now().cast_unsigned());
         self.taking = Some(Taking {
             peer,
@@ -138,11 +138,11 @@ impl Transfers {
         }
         match peer.0 {
             // Members take turns, so an earlier one has given up.
-            End::Member(_) => self.end_givings(
-                |end| matches!(end, End::Member(_)),
+            TransferEnd::Member(_) => self.end_givings(
+                |end| matches!(end, TransferEnd::Member(_)),
                 "another request has come",
             ),
-            End::Guest(_) => drop(state()?),
+            TransferEnd::Guest(_) => drop(state()?),
         }
         let place = self.giving.iter().position(Option::is_none);
         let place =
@@ -160,7 +160,7 @@ impl Transfers {
         Ok(())
     }
 
-    fn end_givings(&mut self, is_meant: impl Fn(End) -> bool, reason: &str) {
+    fn end_givings(&mut self, is_meant: impl Fn(TransferEnd) -> bool, reason: &str) {
         for place in 0..COPIES_MAX {
             if self.giving[place]
                 .as_ref()
@@ -213,7 +213,7 @@ impl Transfers {
     }
 
     /// Handles a frame. A server that was removed from the group gets no answer.
-    pub fn frame(&mut self, from: End, bytes: Bytes) {
+    pub fn frame(&mut self, from: TransferEnd, bytes: Bytes) {
         let Some((transfer, frame)) = Frame::decode(bytes) else {
             return;
         };
@@ -229,7 +229,7 @@ impl Transfers {
             return self.with_taking(|taking, _| taking.window.take(frame).map(|()| false));
         }
         let answer = match frame {
-            _ if matches!(from, End::Member(id) if shmem::reports().members.get().iter().all(|m| m.id != id)) => {
+            _ if matches!(from, TransferEnd::Member(id) if shmem::reports().members.get().iter().all(|m| m.id != id)) => {
                 Ok(())
             }
             Frame::Describe => state()
@@ -261,7 +261,7 @@ impl Transfers {
     /// Takes out the frames for connections of guests, and ends the copies of those that are gone.
     pub fn guest_frames(&mut self, is_connected: &dyn Fn(u64) -> bool) -> Vec<(u64, Bytes)> {
         self.end_givings(
-            |end| matches!(end, End::Guest(id) if !is_connected(id)),
+            |end| matches!(end, TransferEnd::Guest(id) if !is_connected(id)),
             "the connection was lost",
         );
         std::mem::take(&mut self.guest_frames)

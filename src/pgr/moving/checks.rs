@@ -1,12 +1,12 @@
 //! What would break a move, or the application during it.
 
 use super::contents::TABLES;
-use super::end::End;
+use super::end::MoveSide;
 use local_group::Result;
 use std::collections::BTreeSet;
 
 /// Both ends publish at some time, so both must be fit for that.
-pub fn fit(from: &mut End, to: &mut End) -> Result<()> {
+pub fn fit(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
     let keyless =
         format!("{TABLES} AND relreplident <> 'f' AND pg_get_replica_identity_index(oid) IS NULL");
     for end in [&mut *from, &mut *to] {
@@ -29,7 +29,7 @@ pub fn fit(from: &mut End, to: &mut End) -> Result<()> {
 }
 
 /// The first copy would double rows that are there.
-pub fn is_empty(to: &mut End) -> Result<()> {
+pub fn is_empty(to: &mut MoveSide) -> Result<()> {
     for table in to.list(TABLES)? {
         if to.holds(&format!("EXISTS (SELECT FROM ONLY {table})"))? {
             return Err(to.error(format!("table {table} has rows, but must be empty")));
@@ -39,7 +39,7 @@ pub fn is_empty(to: &mut End) -> Result<()> {
 }
 
 /// The tables whose first copy has not ended. Fails if one will never get its rows.
-pub fn being_copied(from: &mut End, to: &mut End) -> Result<Vec<String>> {
+pub fn being_copied(from: &mut MoveSide, to: &mut MoveSide) -> Result<Vec<String>> {
     let subscribed = "SELECT srrelid::regclass FROM pg_subscription_rel
         JOIN pg_subscription s ON s.oid = srsubid WHERE subname = 'pgr_move'";
     let known = BTreeSet::from_iter(to.list(subscribed)?);
@@ -55,7 +55,7 @@ pub fn being_copied(from: &mut End, to: &mut End) -> Result<Vec<String>> {
 }
 
 /// Names what logical replication leaves out.
-pub fn print_unmoved(from: &mut End) -> Result<()> {
+pub fn print_unmoved(from: &mut MoveSide) -> Result<()> {
     let unmoved = "SELECT 'the rows of unlogged table ' || oid::regclass FROM pg_class
         WHERE relkind = 'r' AND relpersistence = 'u' UNION ALL
         SELECT count(*) || ' large objects' FROM pg_largeobject_metadata HAVING count(*) > 0";

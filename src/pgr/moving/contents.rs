@@ -1,6 +1,6 @@
 //! Compares the two ends, and carries over what logical replication does not.
 
-use super::end::End;
+use super::end::MoveSide;
 use crate::connect::literal;
 use local_group::{LocalGroupError, Result};
 
@@ -9,7 +9,7 @@ pub const TABLES: &str = "SELECT oid::regclass FROM pg_class
     WHERE relkind = 'r' AND relpersistence = 'p' AND oid >= 16384";
 
 /// Counts and hashes the rows that each session sees, in whatever order they come.
-pub fn compare(from: &mut End, to: &mut End) -> Result<()> {
+pub fn compare(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
     let tables = from.list(&format!("{TABLES} AND oid <> 'pgr_move.state'::regclass"))?;
     let (mut rows, mut different) = (0, Vec::new());
     for table in tables.iter().map(String::as_str).chain(["pg_largeobject"]) {
@@ -34,7 +34,7 @@ pub fn compare(from: &mut End, to: &mut End) -> Result<()> {
     Ok(())
 }
 
-pub fn carry_sequences(from: &mut End, to: &mut End) -> Result<()> {
+pub fn carry_sequences(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
     let all = "SELECT oid::regclass FROM pg_class WHERE relkind = 'S' AND relpersistence <> 't'";
     let read = |name: &String| {
         let call = "format('SELECT setval(%L, %L, %L)'";
@@ -52,7 +52,7 @@ pub fn carry_sequences(from: &mut End, to: &mut End) -> Result<()> {
 }
 
 /// Fills the materialized views that are filled at the source, each after those that it reads.
-pub fn refresh_views(from: &mut End, to: &mut End) -> Result<()> {
+pub fn refresh_views(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
     let in_order = "WITH RECURSIVE reads(reader, source, depth) AS (
             SELECT oid, oid, 0 FROM pg_class WHERE relkind = 'm' AND relispopulated
             UNION SELECT reader, refobjid, depth + 1 FROM reads

@@ -22,17 +22,17 @@ pub const THIS_DATABASE: &str = "(SELECT oid FROM pg_database WHERE datname = cu
 const CLIENTS: &str = "pg_stat_activity WHERE datname = current_database()
     AND backend_type = 'client backend' AND application_name !~ '^pgr( move| health)?$'";
 
-pub struct End {
+pub struct MoveSide {
     /// The flag that names it.
     pub flag: &'static str,
     pub session: Connection,
     pub is_group: bool,
 }
 
-impl End {
-    pub fn connect(flag: &'static str, connection: &str) -> Result<End> {
+impl MoveSide {
+    pub fn connect(flag: &'static str, connection: &str) -> Result<MoveSide> {
         let session = connect(connection).map_err(during(&format!("at {flag}")))?;
-        let mut end = End {
+        let mut end = MoveSide {
             flag,
             session,
             is_group: false,
@@ -147,7 +147,7 @@ impl End {
     }
 
     /// A further session on each server.
-    pub fn servers(&mut self) -> Result<Vec<End>> {
+    pub fn servers(&mut self) -> Result<Vec<MoveSide>> {
         let sessions = if self.is_group {
             let same = self.session.same_server();
             let members = Ways::from(&self.session).reach(same.get("dbname"))?;
@@ -159,7 +159,7 @@ impl End {
             vec![Connection::open(&self.session.same_server()).map_err(|e| self.error(e))?]
         };
         let prepare = |session| {
-            let mut server = End { session, ..*self };
+            let mut server = MoveSide { session, ..*self };
             server.execute(SETTINGS).map(|()| server)
         };
         sessions.into_iter().map(prepare).collect()

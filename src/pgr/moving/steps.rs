@@ -1,6 +1,6 @@
 //! The steps of a move. Each can be repeated after an interruption.
 
-use super::end::{End, THIS_DATABASE};
+use super::end::{MoveSide, THIS_DATABASE};
 use super::{checks, contents};
 use crate::arguments::MoveStep;
 use crate::connect::literal;
@@ -18,15 +18,15 @@ const MARK: &str = "SELECT mark FROM pgr_move.state";
 const NO_MOVE: &str = "it gets no rows from --from; `pgr move start` begins a move";
 
 struct Move {
-    from: End,
-    to: End,
+    from: MoveSide,
+    to: MoveSide,
     timeout: Duration,
 }
 
 pub fn run(step: MoveStep, from: &str, to: &str, timeout: Duration) -> Result<()> {
     let mut this = Move {
-        from: End::connect("--from", from)?,
-        to: End::connect("--to", to)?,
+        from: MoveSide::connect("--from", from)?,
+        to: MoveSide::connect("--to", to)?,
         timeout,
     };
     match step {
@@ -201,8 +201,8 @@ fn say_closed<E>(_: &E) {
 }
 
 fn subscribe(
-    subscriber: &mut End,
-    publisher: &mut End,
+    subscriber: &mut MoveSide,
+    publisher: &mut MoveSide,
     connection: &str,
     copies: bool,
 ) -> Result<()> {
@@ -226,7 +226,11 @@ fn subscribe(
 
 /// The connection string for a subscriber, and whether it may change members. The subscriber has
 /// neither our environment nor our password file, and an older libpq refuses our defaults.
-fn way_to(publisher: &End, connection: &str, subscriber: &mut End) -> Result<(String, bool)> {
+fn way_to(
+    publisher: &MoveSide,
+    connection: &str,
+    subscriber: &mut MoveSide,
+) -> Result<(String, bool)> {
     let fails_over = publisher.is_group
         && subscriber.holds("current_setting('server_version_num')::int4 >= 170000")?;
     let (all, same) = (

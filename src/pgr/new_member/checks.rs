@@ -2,7 +2,7 @@
 
 use super::configuration::Setting;
 use super::folder::{Folder, has_room_beside};
-use super::source::Source;
+use super::source::SourceServer;
 use super::{Request, during};
 use local_group::{Account, LocalGroupError, Result};
 use pgr_core::gcs::options::Address;
@@ -13,7 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// The place of a new server, after all checks.
-pub struct Plan {
+pub struct NewMemberPlan {
     pub data: PathBuf,
     pub folder: Folder,
     pub log: PathBuf,
@@ -23,10 +23,10 @@ pub struct Plan {
     gcs: String,
 }
 
-impl Plan {
+impl NewMemberPlan {
     /// Connects to the source, and checks the request. As root, the command begins again under the
     /// servers' account.
-    pub fn make(request: &Request) -> Result<(Plan, Source)> {
+    pub fn make(request: &Request) -> Result<(NewMemberPlan, SourceServer)> {
         let data = std::path::absolute(&request.data).map_err(during("checking -D"))?;
         let data: PathBuf = data.components().collect();
         let nearest = data.ancestors().find(|folder| folder.exists());
@@ -43,7 +43,7 @@ impl Plan {
         let advertise = advertise
             .transpose()
             .map_err(during("checking --advertise"))?;
-        let mut source = Source::connect(&request.from)?;
+        let mut source = SourceServer::connect(&request.from)?;
         let seeds: Vec<String> = source
             .report
             .members
@@ -82,7 +82,7 @@ impl Plan {
         }
         let advertise =
             advertise.map_or_else(String::new, |address| format!(";advertise={address}"));
-        let plan = Plan {
+        let plan = NewMemberPlan {
             folder: Folder::take(&data)?,
             log: make_log(&data)?,
             data,

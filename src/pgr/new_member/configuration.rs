@@ -1,7 +1,7 @@
 //! The configuration files of a new server.
 
 use super::during;
-use super::source::Source;
+use super::source::SourceServer;
 use local_group::{LocalGroupError, Result};
 use pgr_core::datadir::configuration::FOLDER;
 use std::io::Write as _;
@@ -50,7 +50,7 @@ impl fmt::Display for Setting {
 
 /// Names and contents of the files that the source keeps outside of its data directory, where a
 /// base backup misses them.
-pub fn outside_files(source: &mut Source) -> Result<Vec<(&'static str, String)>> {
+pub fn outside_files(source: &mut SourceServer) -> Result<Vec<(&'static str, String)>> {
     let (data, mut files) = (source.setting("data_directory")?, Vec::new());
     for (name, setting) in FILES {
         let path = source.setting(setting)?;
@@ -64,7 +64,7 @@ pub fn outside_files(source: &mut Source) -> Result<Vec<(&'static str, String)>>
     Ok(files)
 }
 
-fn content(source: &mut Source, setting: &str) -> Result<String> {
+fn content(source: &mut SourceServer, setting: &str) -> Result<String> {
     let rules = match setting {
         "hba_file" => "pg_hba_file_rules",
         "ident_file" => "pg_ident_file_mappings",

@@ -1,9 +1,9 @@
 //! A new member that begins as a base backup.
 
-use super::checks::Plan;
+use super::checks::NewMemberPlan;
 use super::configuration::{self, Setting};
 use super::folder::is_free;
-use super::source::Source;
+use super::source::SourceServer;
 use super::{Request, during, server};
 use crate::console::progress;
 use local_group::Result;
@@ -31,7 +31,7 @@ const FREE_WAL: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_repli
 
 /// Copies a member, configures and starts the copy, and waits until it is in step.
 pub fn join(request: &Request, votes: bool) -> Result<()> {
-    let (plan, mut source) = Plan::make(request)?;
+    let (plan, mut source) = NewMemberPlan::make(request)?;
     let mut say = progress();
     let database = source.application_database()?;
     let outside_files = configuration::outside_files(&mut source)?;
@@ -86,8 +86,8 @@ pub fn join(request: &Request, votes: bool) -> Result<()> {
 
 /// Options of pg_basebackup for the tablespaces whose locations this machine can't give them.
 fn map_tablespaces(
-    source: &mut Source,
-    plan: &Plan,
+    source: &mut SourceServer,
+    plan: &NewMemberPlan,
     say: &mut dyn FnMut(&str),
 ) -> Result<Vec<String>> {
     let mut options = Vec::new();

@@ -1,6 +1,6 @@
 //! Starts a new server, and waits until its group has taken it in.
 
-use super::checks::{Plan, is_wildcard};
+use super::checks::{NewMemberPlan, is_wildcard};
 use super::during;
 use crate::console::programs;
 use local_group::libpq::{Connection, Conninfo, Ping};
@@ -39,7 +39,7 @@ pub fn run(step: &str, command: &mut Command) -> Result<()> {
 }
 
 /// Starts the server. It keeps its output open, so a pipe would never end.
-pub fn start(plan: &Plan) -> Result<()> {
+pub fn start(plan: &NewMemberPlan) -> Result<()> {
     let known = fs::metadata(&plan.log).map_or(0, |log| log.len() as usize);
     let mut command = program("pg_ctl")?;
     command
@@ -58,7 +58,7 @@ pub fn start(plan: &Plan) -> Result<()> {
 }
 
 /// Adds the end of the log, from a byte on.
-fn with_log(error: LocalGroupError, plan: &Plan, from: usize) -> LocalGroupError {
+fn with_log(error: LocalGroupError, plan: &NewMemberPlan, from: usize) -> LocalGroupError {
     let log = fs::read(&plan.log).unwrap_or_default();
     let log = String::from_utf8_lossy(log.get(from..).unwrap_or_default());
     let lines: Vec<&str> = log.lines().collect();
@@ -67,7 +67,7 @@ fn with_log(error: LocalGroupError, plan: &Plan, from: usize) -> LocalGroupError
 }
 
 /// The ways to a running server as this user: its socket, then its addresses.
-fn entrances(plan: &Plan, user: &Conninfo) -> Result<Vec<Conninfo>> {
+fn entrances(plan: &NewMemberPlan, user: &Conninfo) -> Result<Vec<Conninfo>> {
     let running = fs::read_to_string(plan.data.join("postmaster.pid"));
     let running = running
         .map_err(|e| with_log(LocalGroupError::new("looking for the server", e), plan, 0))?;
@@ -85,7 +85,7 @@ fn entrances(plan: &Plan, user: &Conninfo) -> Result<Vec<Conninfo>> {
 
 /// Waits until the server is online. An error has the server's reason.
 pub fn await_state(
-    plan: &Plan,
+    plan: &NewMemberPlan,
     user: &Conninfo,
     database: &str,
     wanted: &str,

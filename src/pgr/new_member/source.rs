@@ -11,7 +11,7 @@ use pgr_core::gcs::options::{self, Network};
 
 const STEP: &str = "asking the source";
 
-pub struct Source {
+pub struct SourceServer {
     connection: Connection,
     /// Leads to this very server.
     pub conninfo: Conninfo,
@@ -20,9 +20,9 @@ pub struct Source {
     pub secret: String,
 }
 
-impl Source {
+impl SourceServer {
     /// Connects to a member that is online, in a group that uses TCP.
-    pub fn connect(from: &str) -> Result<Source> {
+    pub fn connect(from: &str) -> Result<SourceServer> {
         let mut connection = connect(from)?;
         let report = Report::ask(&mut connection).map_err(during(STEP))?;
         if report.state != "online" {
@@ -40,7 +40,7 @@ impl Source {
             );
             return Err(LocalGroupError::new(STEP, why));
         };
-        Ok(Source {
+        Ok(SourceServer {
             conninfo: connection.same_server(),
             connection,
             report,

@@ -1,6 +1,6 @@
 //! A new member that votes and keeps the log, but has no data.
 
-use super::checks::Plan;
+use super::checks::NewMemberPlan;
 use super::configuration::{self, Setting};
 use super::{Request, during, server};
 use crate::console::progress;
@@ -29,7 +29,7 @@ const HBA: &str = "local all all peer map=owner\nhost all all all scram-sha-256\
 
 /// Makes a small server, and waits until it is a witness of the group.
 pub fn witness(request: &Request) -> Result<()> {
-    let (plan, mut source) = Plan::make(request)?;
+    let (plan, mut source) = NewMemberPlan::make(request)?;
     let mut say = progress();
     let database = source.application_database()?;
     let superuser = source.value("SELECT rolname FROM pg_roles WHERE oid = 10")?;
@@ -82,7 +82,7 @@ pub fn witness(request: &Request) -> Result<()> {
     Ok(())
 }
 
-fn create_database(plan: &Plan, name: &str) -> Result<()> {
+fn create_database(plan: &NewMemberPlan, name: &str) -> Result<()> {
     let step = "creating the empty database";
     let (statements, mut writer) = std::io::pipe().map_err(during(step))?;
     // Each character is an escape, because a line's end would end the statement.

@@ -10,7 +10,7 @@ use super::data::Content;
 use super::lobby::{self, Lobby, OTHER_SECRET};
 use super::log::say;
 use super::options::Options;
-use super::place::Place;
+use super::place::RunAddresses;
 use super::watch::Watch;
 use crate::new_member::during;
 use crate::target::Answer;
@@ -35,7 +35,12 @@ enum Peer {
 }
 
 /// Waits as long as neither way is open. There is a secret if there are other peers.
-pub fn decide(place: &Place, watch: &Watch, content: Content, options: &Options) -> Result<Way> {
+pub fn decide(
+    place: &RunAddresses,
+    watch: &Watch,
+    content: Content,
+    options: &Options,
+) -> Result<Way> {
     loop {
         if let Some(way) = decide_with_secret(place, watch, content, options)? {
             return Ok(way);
@@ -45,7 +50,7 @@ pub fn decide(place: &Place, watch: &Watch, content: Content, options: &Options)
 
 /// Returns `None` as soon as the user has changed the secret.
 fn decide_with_secret(
-    place: &Place,
+    place: &RunAddresses,
     watch: &Watch,
     content: Content,
     options: &Options,
@@ -142,7 +147,7 @@ fn check_not_original(
     }
 }
 
-fn ask(peer: &Address, place: &Place, trust: &Trust, options: &Options) -> Answer<Peer> {
+fn ask(peer: &Address, place: &RunAddresses, trust: &Trust, options: &Options) -> Answer<Peer> {
     let error = match Guest::visit(trust, &peer.to_string()) {
         Ok(guest) => return Ok(Peer::Member(Some(guest.into()))),
         Err(error) => error,

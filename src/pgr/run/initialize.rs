@@ -11,7 +11,7 @@ use crate::connect::identifier;
 use crate::console::programs;
 use crate::environment::{plain, superuser, value, wrong};
 use crate::new_member::{during, program};
-use crate::target::{JOINING, Target, UNFINISHED};
+use crate::target::{JOINING, TargetServer, UNFINISHED};
 use local_group::Result;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::unistd::{User, geteuid};
@@ -64,7 +64,7 @@ impl Recipe {
         host: &str,
         options: &Options,
         watch: &Watch,
-        target: &Target,
+        target: &TargetServer,
     ) -> Result<()> {
         if self.password.is_none() && self.host_method != "trust" {
             return Err(wrong(
@@ -149,7 +149,7 @@ impl Recipe {
         fs::write(data.join("pg_ident.conf"), own_map()? + "pgr root all\n")
     }
 
-    fn run_scripts(&self, scripts: &[PathBuf], data: &Data, target: &Target) -> Result<()> {
+    fn run_scripts(&self, scripts: &[PathBuf], data: &Data, target: &TargetServer) -> Result<()> {
         let step = "running the init scripts";
         let entrance = target.entrance().map_err(during(step))?;
         let mut command = Command::new("bash");

@@ -3,7 +3,7 @@
 //! The asker sends [`GREETING`] and a nonce. The answer is a proof of the secret, and the text of
 //! [`statement`]. The proof covers the nonce and the text.
 
-use super::place::Place;
+use super::place::RunAddresses;
 use crate::peers;
 use crate::target::Answer;
 use local_group::Result;
@@ -43,7 +43,7 @@ pub struct Lobby {
 }
 
 impl Lobby {
-    pub fn open(place: &Place, secret: Secret) -> Result<Lobby> {
+    pub fn open(place: &RunAddresses, secret: Secret) -> Result<Lobby> {
         let listener = Arc::new(place.bind()?);
         let (door, text) = (
             Arc::clone(&listener),
@@ -90,7 +90,7 @@ fn answer(mut stream: TcpStream, secret: &Secret, text: &[u8]) -> io::Result<()>
 }
 
 /// Succeeds if the peer proves that it waits with an empty folder.
-pub fn ask(peer: &Address, place: &Place, secrets: &[Secret]) -> Answer<()> {
+pub fn ask(peer: &Address, place: &RunAddresses, secrets: &[Secret]) -> Answer<()> {
     let exchange = || {
         let (nonce, mut answer) = (secret::random()?, Vec::new());
         let mut stream = TcpStream::connect_timeout(&resolve::first(&peer.to_string())?, TIMEOUT)?;

@@ -1,7 +1,7 @@
 //! What the user has asked for, by flags or else by the environment.
 
-use super::backup::{self, Plan};
-use super::secret::Source;
+use super::backup::{self, BackupPlan};
+use super::secret::SecretSource;
 use super::tls;
 use crate::arguments::Run;
 use crate::environment::{given, plain, wrong};
@@ -18,13 +18,13 @@ pub struct Options {
     pub peers: Vec<Address>,
     pub may_form: bool,
     pub group: String,
-    pub secret: Option<Source>,
-    pub tls: Option<tls::Source>,
+    pub secret: Option<SecretSource>,
+    pub tls: Option<tls::CertificateFiles>,
     pub listen: Option<Address>,
     pub advertise: Option<Address>,
     pub health: Option<String>,
     pub init_scripts: Option<PathBuf>,
-    pub backups: Option<Plan>,
+    pub backups: Option<BackupPlan>,
     /// Arguments of `postgres`.
     pub server: Vec<String>,
 }
@@ -48,15 +48,15 @@ impl Options {
         let mut server = Vec::from_iter(port.map(|port| format!("--port={port}")));
         server.extend(flags.server);
         let health = given(flags.health, "PGR_HEALTH")?.unwrap_or_else(|| "127.0.0.1:8008".into());
-        let backups = Plan::of(flags.backups, &group)?;
+        let backups = BackupPlan::of(flags.backups, &group)?;
         let restores = backups.as_ref().is_some_and(|plan| plan.restore.is_some());
         Ok(Options {
             data: std::path::absolute(data).map_err(|e| wrong("-D", e))?,
             peers: peers::list(&given(flags.peers, "PGR_PEERS")?.unwrap_or_default())?,
             may_form: flags.form || is_on("PGR_FORM")? || restores,
             group,
-            secret: Source::of(flags.secret_file)?,
-            tls: tls::Source::of(
+            secret: SecretSource::of(flags.secret_file)?,
+            tls: tls::CertificateFiles::of(
                 given(flags.tls_cert_file, "PGR_TLS_CERT_FILE")?,
                 given(flags.tls_key_file, "PGR_TLS_KEY_FILE")?,
             )?,
@@ -70,12 +70,12 @@ impl Options {
     }
 
     /// The plan, if this member is to take backups.
-    pub fn scheduled(&self) -> Option<&Plan> {
+    pub fn scheduled(&self) -> Option<&BackupPlan> {
         self.backups.as_ref().filter(|plan| plan.schedule.is_some())
     }
 
     /// What to restore in place of a new and empty group.
-    pub fn restore(&self) -> Option<(&Plan, &backup::Source)> {
+    pub fn restore(&self) -> Option<(&BackupPlan, &backup::RestoreSource)> {
         let plan = self.backups.as_ref()?;
         Some((plan, plan.restore.as_ref()?))
     }

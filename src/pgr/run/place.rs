@@ -12,7 +12,7 @@ use std::net::{IpAddr, TcpListener};
 use std::time::Instant;
 
 #[derive(Clone)]
-pub struct Place {
+pub struct RunAddresses {
     /// Where the others reach this machine.
     pub own: Address,
     pub listen: Address,
@@ -20,15 +20,15 @@ pub struct Place {
     pub peers: Vec<Address>,
 }
 
-impl Place {
+impl RunAddresses {
     /// Waits for names that don't resolve yet. `former` is the address of the last start.
-    pub fn find(options: &Options, former: Option<&Address>) -> Result<Place> {
+    pub fn find(options: &Options, former: Option<&Address>) -> Result<RunAddresses> {
         let begun = Instant::now();
         loop {
             match own_address(options, former)? {
                 Some(own) => match options.listen.clone().or_else(|| listen_for(&own)) {
                     Some(listen) if !resolve(&listen.host).is_empty() => {
-                        return Place::at(own, listen, &options.peers);
+                        return RunAddresses::at(own, listen, &options.peers);
                     }
                     listen => {
                         let name = listen.unwrap_or(own).host;
@@ -44,7 +44,7 @@ impl Place {
         }
     }
 
-    fn at(own: Address, listen: Address, peers: &[Address]) -> Result<Place> {
+    fn at(own: Address, listen: Address, peers: &[Address]) -> Result<RunAddresses> {
         if is_wildcard(&own.host) {
             return Err(wrong(
                 &own.to_string(),
@@ -56,7 +56,7 @@ impl Place {
         } else {
             peers.to_vec()
         };
-        let place = Place { own, listen, peers };
+        let place = RunAddresses { own, listen, peers };
         place.bind().map(|_| place)
     }
 

@@ -4,7 +4,7 @@
 //! group. Until then it lies in a folder of its own, where its server has no address and no
 //! archive. So a broken attempt leaves what counts as empty.
 
-use super::backup::{Plan, Restore, Source};
+use super::backup::{BackupPlan, Restore, RestoreSource};
 use super::children::is_stopping;
 use super::data::{Data, STAGE};
 use super::initialize::{admit_account, finish};
@@ -14,7 +14,7 @@ use super::server::{Purpose, Server, UNRESTRAINED, with_room_for_prepared};
 use super::tls;
 use super::watch::Watch;
 use crate::new_member::during;
-use crate::target::Target;
+use crate::target::TargetServer;
 use local_group::libpq::{self, Connection};
 use local_group::{Result, indexes};
 use pgr_core::datadir::group_file::FORMING;
@@ -40,7 +40,7 @@ pub struct Recovery<'a> {
 
 impl Recovery<'_> {
     /// Makes the data of a new group. Where one member's backup fails, another's may do.
-    pub fn make_first(&self, plan: &Plan, source: &Source, host: &str) -> Result<()> {
+    pub fn make_first(&self, plan: &BackupPlan, source: &RestoreSource, host: &str) -> Result<()> {
         let ways = Restore::choose(&plan.repository, &source.name, source.goal, &self.stage()?)?;
         for (tried, way) in (1..).zip(&ways) {
             say(&format!("restoring {way}"));
@@ -74,7 +74,7 @@ impl Recovery<'_> {
         forget_other_machine(&options.data).map_err(during("resetting settings"))?;
         let options = with_room_for_prepared(&options)?;
         admit_account(&options.data).map_err(during("changing pg_ident.conf"))?;
-        let target = Target::new(Some(options.data.clone()), None)?;
+        let target = TargetServer::new(Some(options.data.clone()), None)?;
         let server = Server::start(&options, self.watch, &target, Purpose::Setup)?;
         server.until_gone(&options.data.join("recovery.signal"))?;
         let step = "logging in to the restored server, for which POSTGRES_USER and \

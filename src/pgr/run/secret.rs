@@ -15,24 +15,24 @@ use std::path::{Path, PathBuf};
 pub const VARIABLE: &str = "PGR_SECRET";
 
 #[derive(Clone)]
-pub enum Source {
+pub enum SecretSource {
     File(PathBuf),
     Variable(String),
 }
 
-impl Source {
-    pub fn of(flag: Option<PathBuf>) -> Result<Option<Source>> {
+impl SecretSource {
+    pub fn of(flag: Option<PathBuf>) -> Result<Option<SecretSource>> {
         match (flag, plain("PGR_SECRET_FILE")?, plain(VARIABLE)?) {
-            (Some(file), _, _) => Ok(Some(Source::File(file))),
-            (None, Some(file), None) => Ok(Some(Source::File(file.into()))),
-            (None, None, text) => Ok(text.map(Source::Variable)),
+            (Some(file), _, _) => Ok(Some(SecretSource::File(file))),
+            (None, Some(file), None) => Ok(Some(SecretSource::File(file.into()))),
+            (None, None, text) => Ok(text.map(SecretSource::Variable)),
             _ => Err(wrong(VARIABLE, "PGR_SECRET_FILE is set, too; set only one")),
         }
     }
 
     /// That is no error, because Docker mounts a secret in this way.
     pub fn warn_if_open(&self) {
-        if let Source::File(file) = self
+        if let SecretSource::File(file) = self
             && let Ok(mode) = fs::metadata(file).map(|found| found.mode() & 0o7777)
             && mode & 0o007 != 0
         {
@@ -45,8 +45,8 @@ impl Source {
 
     pub fn read(&self) -> Result<Vec<Secret>> {
         let (name, text) = match self {
-            Source::Variable(text) => (VARIABLE.into(), text.clone()),
-            Source::File(file) => (file.display().to_string(), environment::read(file)?),
+            SecretSource::Variable(text) => (VARIABLE.into(), text.clone()),
+            SecretSource::File(file) => (file.display().to_string(), environment::read(file)?),
         };
         secret::parse(text.as_bytes()).map_err(|e| {
             let why = format!("{e}; `openssl rand -hex 32` makes a secret");

@@ -9,7 +9,7 @@ use super::{backup, secret, tls};
 use crate::drain;
 use crate::new_member::{during, program};
 use crate::survey::Disk;
-use crate::target::{Answer, Kept, RESTART, SUPERVISED, Target};
+use crate::target::{Answer, Kept, RESTART, SUPERVISED, TargetServer};
 use crate::wait::{POLL_INTERVAL, pause_after};
 use local_group::libpq::{Connection, Ping};
 use local_group::{LocalGroupError, Result};
@@ -49,7 +49,7 @@ pub enum Purpose {
 pub struct Server {
     child: Child,
     watch: Watch,
-    target: Target,
+    target: TargetServer,
     data: PathBuf,
     purpose: Purpose,
     is_restarting: Cell<bool>,
@@ -86,7 +86,7 @@ fn dead_postmaster(data: &Path) -> Option<String> {
 ///
 /// That is a fast shutdown, unless the server restarts after a crash or with a new copy. It then
 /// has no clients, and a fast shutdown would wait for its recovery to notice the signal.
-pub fn prepare_stop(target: &Target) -> Signal {
+pub fn prepare_stop(target: &TargetServer) -> Signal {
     if let Err(why) = drain::before_stop(target) {
         say(&format!("stopping without a complete handover: {why}"));
     }
@@ -110,7 +110,7 @@ impl Server {
     pub fn start(
         options: &Options,
         watch: &Watch,
-        target: &Target,
+        target: &TargetServer,
         purpose: Purpose,
     ) -> Result<Server> {
         let mut command = postgres(options)?;

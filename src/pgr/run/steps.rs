@@ -7,7 +7,7 @@ use super::founding::{self, Way};
 use super::initialize::Recipe;
 use super::log::{notify, say};
 use super::options::Options;
-use super::place::Place;
+use super::place::RunAddresses;
 use super::recover::Recovery;
 use super::server::{self, Purpose, Server, UNRESTRAINED};
 use super::watch::Watch;
@@ -16,7 +16,7 @@ use crate::connect::identifier;
 use crate::environment::wrong;
 use crate::new_member::during;
 use crate::report::Report;
-use crate::target::{Answer, JOINING, RESTART, Target};
+use crate::target::{Answer, JOINING, RESTART, TargetServer};
 use crate::{drain, health, wait};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
@@ -31,7 +31,7 @@ struct Machine {
     options: Options,
     recipe: Recipe,
     watch: Watch,
-    target: Target,
+    target: TargetServer,
     data: Data,
 }
 
@@ -40,7 +40,7 @@ pub fn run(flags: Run) -> Result<()> {
     // These read files that may be only root's.
     let (options, recipe) = (Options::of(flags)?, Recipe::from_environment()?);
     let watch = Watch::begin(&options)?;
-    let target = Target::new(Some(options.data.clone()), None)?;
+    let target = TargetServer::new(Some(options.data.clone()), None)?;
     Data::make(&options.data, recipe.wal.as_deref())?;
     serve_signals(watch.clone(), target.clone())?;
     let data = Data::take(&options.data)?;
@@ -81,7 +81,7 @@ pub fn run(flags: Run) -> Result<()> {
     Ok(())
 }
 
-fn serve_signals(watch: Watch, target: Target) -> Result<()> {
+fn serve_signals(watch: Watch, target: TargetServer) -> Result<()> {
     children::serve_signals(
         move || watch.refresh_at_once(),
         move || server::prepare_stop(&target),
@@ -174,7 +174,7 @@ impl Machine {
                     "the server uses another engine; give no addresses",
                 ));
             }
-            let place = Place::find(options, network.and_then(Network::advertised))?;
+            let place = RunAddresses::find(options, network.and_then(Network::advertised))?;
             if network.and_then(Network::advertised) != Some(&place.own) {
                 // This may be a snapshot of a member that still archives.
                 data.unmark(Current::FILE)?;
@@ -194,7 +194,7 @@ impl Machine {
     }
 
     /// Returns whether there is none, so that this machine forms it.
-    fn find_group(&self, place: &Place, content: Content) -> Result<bool> {
+    fn find_group(&self, place: &RunAddresses, content: Content) -> Result<bool> {
         let (options, data) = (&self.options, &self.data);
         if options.secret.is_none() && place.others().next().is_some() {
             let why = "there is none; use --secret-file, PGR_SECRET_FILE or PGR_SECRET";

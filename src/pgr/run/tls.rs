@@ -22,15 +22,18 @@ pub const COPY: &str = "pgsql_tmp.tls";
 /// The user's files. The server gets a copy, because a mounted key seldom has the owner and the
 /// mode that the server asks for.
 #[derive(Clone)]
-pub struct Source {
+pub struct CertificateFiles {
     certificate: PathBuf,
     key: PathBuf,
 }
 
-impl Source {
-    pub fn of(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<Source>> {
+impl CertificateFiles {
+    pub fn of(
+        certificate: Option<PathBuf>,
+        key: Option<PathBuf>,
+    ) -> Result<Option<CertificateFiles>> {
         match (certificate, key) {
-            (Some(certificate), Some(key)) => Ok(Some(Source { certificate, key })),
+            (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
             (None, None) => Ok(None),
             (Some(_), None) => Err(wrong("--tls-cert-file", "it needs --tls-key-file")),
             (None, Some(_)) => Err(wrong("--tls-key-file", "it needs --tls-cert-file")),

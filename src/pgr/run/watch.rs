@@ -5,7 +5,7 @@
 
 use super::log::say;
 use super::options::Options;
-use super::secret::{self, Source};
+use super::secret::{self, SecretSource};
 use super::tls;
 use crate::target::REFUSED;
 use local_group::Result;
@@ -72,8 +72,8 @@ impl<T: Clone + PartialEq> Watched<T> {
 
 struct Files {
     data: PathBuf,
-    secret: Option<(Source, Watched<Vec<Secret>>)>,
-    tls: Option<(tls::Source, Watched<String>)>,
+    secret: Option<(SecretSource, Watched<Vec<Secret>>)>,
+    tls: Option<(tls::CertificateFiles, Watched<String>)>,
 }
 
 /// The main thread and the thread for signals share this. Its lock also guards the copies.

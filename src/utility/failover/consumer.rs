@@ -12,12 +12,12 @@ use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{elog, query, shmem, sys};
 use crate::process::failover;
 use crate::process::wait::{self, Topic};
-use pgr_core::failover::mark::Mark;
+use pgr_core::failover::mark::SlotMark;
 use pgr_core::failover::position::{self, Lsn, Reading};
 use pgr_core::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
 use pgr_core::failover::table_sync;
 use pgr_core::failover::trail::Trail;
-use pgr_core::failover::wal::Place;
+use pgr_core::failover::wal::WalPoint;
 use pgr_core::ids::{Gid, GroupId};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
@@ -28,10 +28,10 @@ struct Open {
     slot: Slot,
     group: GroupId,
     database: u32,
-    start: Place,
+    start: WalPoint,
     trail: Trail,
     /// The last confirmation.
-    confirmed: Place,
+    confirmed: WalPoint,
     /// For a WAL sender, the version of the group's list of slots at which it last checked that it
     /// still has the hold. `None` for the SQL functions, which take no hold.
     checked: Option<u64>,
@@ -97,7 +97,7 @@ fn no_position(slot: &Slot, value: u64) -> PgError {
 /// A slot of the group, and this member's copy, which is acquired.
 struct Acquired {
     local: LocalSlot,
-    mark: Mark,
+    mark: SlotMark,
     slot: Slot,
 }
 
@@ -211,7 +211,7 @@ impl Acquired {
             database: local.database,
             start,
             trail: Trail::new(start),
-            confirmed: Place {
+            confirmed: WalPoint {
                 lsn: local.confirmed_lsn,
                 gid: Gid::ZERO,
             },
@@ -304,7 +304,7 @@ pub fn decodes() -> Result<()> {
     make(vec![Request::TwoPhase { id, from }])?;
     let mark = failover::mark(&local)?.ok_or_else(|| does_not_exist(local.name.as_bytes()))?;
     let two_phase = from;
-    failover::set_mark(&local, Mark { two_phase, ..mark })
+    failover::set_mark(&local, SlotMark { two_phase, ..mark })
 }
 
 /// Called before a record is decoded.

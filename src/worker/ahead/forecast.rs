@@ -2,11 +2,11 @@
 
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use};
-use crate::pg::group_locks::{self, Place};
+use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
 use crate::pg::locks::Tentative;
-use crate::pg::plan_rows::{Query, Rows, Serial, Target};
+use crate::pg::plan_rows::{Query, Rows, Serial, TargetRow};
 use crate::pg::references::{self, Reference};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guess, sys, transaction};
@@ -163,9 +163,9 @@ impl Forecast {
         Ok(self.found)
     }
 
-    fn place(&self, tid: sys::ItemPointerData) -> Place {
+    fn place(&self, tid: sys::ItemPointerData) -> HeapRow {
         let command = self.command;
-        Place { tid, command }
+        HeapRow { tid, command }
     }
 
     /// Adds a row of a node, with the values of its serial columns as far as they are known.
@@ -198,7 +198,7 @@ impl Forecast {
 
     /// Adds the locks for updating, deleting or locking an existing row. Adds nothing if the
     /// target's version of the row is not current.
-    fn existing(&mut self, rows: &Rows, target: &Target, relation: &Relation) -> Result<()> {
+    fn existing(&mut self, rows: &Rows, target: &TargetRow, relation: &Relation) -> Result<()> {
         match target.command {
             sys::CMD_UPDATE => self.update(rows, target, relation),
             sys::CMD_DELETE => self.delete(target.table(), relation, target.tid, 0),
@@ -216,7 +216,7 @@ impl Forecast {
 
     fn old_row(
         &mut self,
-        target: &Target,
+        target: &TargetRow,
         relation: &Relation,
         tid: sys::ItemPointerData,
         usage: Use,
@@ -226,7 +226,7 @@ impl Forecast {
         Ok(())
     }
 
-    fn insert(&mut self, target: &Target, relation: &Relation, new: Tuple) -> Result<()> {
+    fn insert(&mut self, target: &TargetRow, relation: &Relation, new: Tuple) -> Result<()> {
         let rel = target.table();
         let usage = match target.on_conflict {
             sys::ONCONFLICT_UPDATE => Use::lock(target.mode),
@@ -241,7 +241,7 @@ impl Forecast {
         self.version(rel, relation, None, new)
     }
 
-    fn update(&mut self, rows: &Rows, target: &Target, relation: &Relation) -> Result<()> {
+    fn update(&mut self, rows: &Rows, target: &TargetRow, relation: &Relation) -> Result<()> {
         let rel = target.table();
         let Some(old) = group_locks::live_row(rel, self.place(target.tid), false)? else {
             return Ok(());
@@ -265,7 +265,12 @@ impl Forecast {
     }
 
     /// Whether a row that is not updated yet is sure to have a unique value of `new`.
-    fn is_duplicate(&mut self, target: &Target, relation: &Relation, new: Tuple) -> Result<bool> {
+    fn is_duplicate(
+        &mut self,
+        target: &TargetRow,
+        relation: &Relation,
+        new: Tuple,
+    ) -> Result<bool> {
         let rel = target.table();
         // A guess does not compute those.
         if relation::has_generated_columns(rel) {
@@ -367,7 +372,7 @@ impl Forecast {
     }
 
     /// The ways to a row that ON CONFLICT, or the check of a new unique value, would meet.
-    fn arbiters(&mut self, target: &Target, relation: &Relation) -> Result<Rc<[Path]>> {
+    fn arbiters(&mut self, target: &TargetRow, relation: &Relation) -> Result<Rc<[Path]>> {
         self.paths((relation.oid, sys::CMD_NOTHING), || {
             let identity = (relation.identity_index, &relation.identity_columns);
             let plain = relation

@@ -19,7 +19,7 @@ use super::locks::session::{self, Asker};
 use super::locks::{loans, prefetch};
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Locks, Use};
-use crate::pg::group_locks::Place;
+use crate::pg::group_locks::HeapRow;
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{self, Plan, Query};
 use crate::pg::relation::{self, Handle, Tuple};
@@ -214,7 +214,7 @@ fn before_row(
 
 /// Called before the heap marks an existing row, or waits for its writers. Returns false if the row
 /// is to be skipped.
-pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
+pub fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> Result<bool> {
     let intent = match (usage, policy) {
         (Use::Lock(_), Policy::Skip) => Intent::LockOrSkip,
         (Use::Lock(_), Policy::Fail) => Intent::LockOrFail,

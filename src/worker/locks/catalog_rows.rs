@@ -7,7 +7,7 @@ use crate::capture::relation::is_catalog;
 use crate::capture::row_locks::{self, Use};
 use crate::capture::scope::{self, Scope};
 use crate::pg::catalog::Row;
-use crate::pg::group_locks::{self, Place};
+use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle};
 use crate::pg::schema::{self, Object};
@@ -22,7 +22,7 @@ use pgr_core::shmem::part::Upkeep;
 use pgr_core::writeset::hash::{KeyHash, What};
 
 /// Called before the heap marks an existing row of any table. Returns false if it is to be skipped.
-pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
+pub fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> Result<bool> {
     let (oid, waits) = (relation::oid(rel), policy == Policy::Wait);
     // Writers of catalogs lock a row as if they deleted it, and would wait for FOR KEY SHARE.
     if let Use::Lock(mode) = usage
@@ -188,7 +188,7 @@ fn lock_parts_of(catalog: u32, table: u32, mode: LockMode, waits: bool) -> Resul
 
 fn row_at(catalog: Handle, tid: sys::ItemPointerData) -> Result<Option<Row>> {
     let command = u32::MAX;
-    let live = group_locks::live_row(catalog, Place { tid, command }, false)?;
+    let live = group_locks::live_row(catalog, HeapRow { tid, command }, false)?;
     live.map(|tuple| Row::of(catalog, tuple)).transpose()
 }
 

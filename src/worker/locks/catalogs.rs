@@ -18,7 +18,7 @@ use crate::pg::{shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode};
 use pgr_core::session::phase::Phase;
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use std::ffi::c_int;
 
 /// Called when LOCK TABLE begins, and when it has ended without an error.
@@ -39,7 +39,7 @@ fn of_group(lock: Lock) -> Lock {
 
 /// Like [`objects::before_lock`], for a catalog.
 pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, waits: bool) -> Result<bool> {
-    let is_open = || channel::phase() == Phase::Open && slot().part() == Some(Part::Session);
+    let is_open = || channel::phase() == Phase::Open && slot().part() == Some(ProcessKind::Session);
     let Some(lock) = objects::lock_of(tag, mode).filter(|_| is_open()) else {
         return Ok(true);
     };

@@ -9,7 +9,7 @@ use pgr_core::locks::key::Mode;
 use pgr_core::locks::request::{Answer, Question};
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::SlotNo;
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -83,7 +83,7 @@ fn cancel_builder(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         shmem::shared()
             .slot(SlotNo(holder.process.cast_unsigned()))
             .part()
-            == Some(Part::Builder)
+            == Some(ProcessKind::Builder)
     };
     victim::blockers(tag, mode)?
         .running

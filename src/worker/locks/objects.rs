@@ -24,7 +24,7 @@ use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::locks::request::{Acquire, Locks, Question, WaitPolicy};
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::clock::since_boot;
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::{ProcSlot, SlotNo};
 use std::cell::Cell;
 use std::ffi::c_int;
@@ -68,7 +68,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         return Ok(true);
     };
     let wait_policy = wait_policy(waits);
-    if let Some(part) = slot().part().filter(|part| *part != Part::Session) {
+    if let Some(part) = slot().part().filter(|part| *part != ProcessKind::Session) {
         return beside_sessions(part, tag, lock, wait_policy);
     }
     let is_advisory = lock.key.space.is_advisory();
@@ -125,7 +125,7 @@ fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
 /// waiter, and on a single server nobody would hold the lock.
 pub fn meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> Result<bool> {
     let streams = |slot: &ProcSlot| slot.streams.load(SeqCst) != 0;
-    let is_session = slot().part() == Some(Part::Session) && !is_maintenance();
+    let is_session = slot().part() == Some(ProcessKind::Session) && !is_maintenance();
     if !is_session
         || !shmem::lock_state().mode().waits_at_origin()
         || !shmem::shared().slots().iter().any(streams)
@@ -167,7 +167,7 @@ fn maintain(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
 /// Does the work of [`before_lock`] for a process that is not a session, such as a parallel worker,
 /// autovacuum or the index builder.
 fn beside_sessions(
-    part: Part,
+    part: ProcessKind,
     tag: &sys::LOCKTAG,
     lock: Lock,
     wait_policy: WaitPolicy,
@@ -181,9 +181,9 @@ fn beside_sessions(
         })
     };
     match part {
-        Part::Parallel if lock.mode.is_weak() => pass(),
-        Part::Autovacuum if !lock.mode.is_against_weak() && !is_database(lock) => pass(),
-        Part::Builder
+        ProcessKind::Parallel if lock.mode.is_weak() => pass(),
+        ProcessKind::Autovacuum if !lock.mode.is_against_weak() && !is_database(lock) => pass(),
+        ProcessKind::Builder
             if lock.mode.is_against_weak() && concerns_others(tag, lock, wait_policy)? =>
         {
             strong(lock, wait_policy)

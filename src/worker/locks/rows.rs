@@ -7,7 +7,7 @@ use super::{objects, prefetch, prepared, turns};
 use crate::capture::relation::{Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::{change, transaction as captured};
-use crate::pg::group_locks::{self, Place, with_table};
+use crate::pg::group_locks::{self, HeapRow, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{shmem, transaction};
@@ -55,7 +55,7 @@ fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
 }
 
 /// Called before the heap marks an existing row. Returns false if it is to be skipped.
-pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
+pub fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> Result<bool> {
     let wait_policy = objects::wait_policy(policy == Policy::Wait);
     let Some(relation) = awaited(rel)? else {
         return Ok(true);
@@ -125,7 +125,7 @@ pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
 }
 
 /// Waits for the writers of a row that keeps a new one out. Returns whether the row has changed.
-pub fn await_duplicate(rel: Handle, place: Place) -> Result<bool> {
+pub fn await_duplicate(rel: Handle, place: HeapRow) -> Result<bool> {
     let Some(relation) = awaited(rel)? else {
         return Ok(false);
     };
@@ -140,7 +140,7 @@ pub fn await_duplicate(rel: Handle, place: Place) -> Result<bool> {
 /// Waits for the writers of a row that an upsert is going to lock next, and returns whether the row
 /// has changed. One server looks for the conflict only when its writers have ended, so a row that
 /// one has deleted is no serialization failure.
-pub fn await_conflict(rel: Handle, place: Place, usage: Use) -> Result<bool> {
+pub fn await_conflict(rel: Handle, place: HeapRow, usage: Use) -> Result<bool> {
     let Some(relation) = awaited(rel)? else {
         return Ok(false);
     };

@@ -19,10 +19,10 @@ use pgr_core::locks::key::{Lock, Space};
 use pgr_core::locks::request::Question;
 use pgr_core::locks::table::{Released, Table};
 use pgr_core::session::loan_policy::LoanPolicy;
-use pgr_core::session::savepoints::{Place, Savepoints};
+use pgr_core::session::savepoints::{KeyStamp, Savepoints};
 use pgr_core::shmem::SlotNo;
 use pgr_core::shmem::imsg::message::ToCoordinator;
-use pgr_core::shmem::part::Part;
+use pgr_core::shmem::part::ProcessKind;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;
@@ -99,7 +99,7 @@ pub(super) struct WriteTurn {
     pub key: Key,
     /// How far the writeset reached when the turn began. It tells whether a rollback has removed
     /// the turn's key.
-    pub place: Place,
+    pub place: KeyStamp,
     /// The count of helpers' changes to the table when the turn began.
     pub changes: u64,
 }
@@ -242,7 +242,7 @@ pub(super) fn send(number: u64, question: Question) -> bool {
 }
 
 /// Makes this process known to the manager, and to the views and signals of other members.
-pub fn introduce(part: Part) {
+pub fn introduce(part: ProcessKind) {
     channel::attach(false);
     let (pid, user) = group_locks::identity();
     slot().user.set(&user);
@@ -251,7 +251,7 @@ pub fn introduce(part: Part) {
 }
 
 /// Lets this process take part in the group's locks from now on.
-pub fn take_part_as(part: Part) {
+pub fn take_part_as(part: ProcessKind) {
     introduce(part);
     group_locks::set_takes_locks();
     TAKES_PART.set(Some(true));
@@ -265,15 +265,15 @@ pub fn takes_part() -> bool {
     })
 }
 
-fn natural_part() -> Option<Part> {
+fn natural_part() -> Option<ProcessKind> {
     if group_locks::is_session() {
-        return Some(Part::Session);
+        return Some(ProcessKind::Session);
     }
     if backend::is_autovacuum() {
-        return Some(Part::Autovacuum);
+        return Some(ProcessKind::Autovacuum);
     }
     let leader = shmem::shared().slot(SlotNo(group_locks::leader_of(me())));
-    (leader.part() == Some(Part::Session)).then_some(Part::Parallel)
+    (leader.part() == Some(ProcessKind::Session)).then_some(ProcessKind::Parallel)
 }
 
 /// Called before a session takes a lock without the group. Fails if this server has left its group,

@@ -2,7 +2,7 @@
 //! which of the two follows.
 
 use crate::allocation::at_most;
-use pgr_core::certifier::pins::{Pins, Step};
+use pgr_core::certifier::pins::{PinStep, Pins};
 use pgr_core::codec::Codec;
 use std::fmt::Debug;
 
@@ -13,7 +13,7 @@ const BYTES_PER_BYTE_MAX: usize = 64;
 
 pub fn check(input: &[u8]) -> bool {
     match input {
-        [STEP, bytes @ ..] => decoded::<Step>(bytes)
+        [STEP, bytes @ ..] => decoded::<PinStep>(bytes)
             .inspect(|step| assert_eq!(step.encoded(), bytes))
             .is_some(),
         [PINS, bytes @ ..] => decoded::<Pins>(bytes).is_some(),
@@ -30,19 +30,19 @@ pub(crate) fn decoded<T: Codec + PartialEq + Debug>(bytes: &[u8]) -> Option<T> {
 pub fn seeds() -> Vec<Vec<u8>> {
     let name = b"transfer 1".to_vec();
     let steps = [
-        Step::Prepare {
+        PinStep::Prepare {
             name: name.clone(),
             owner: b"bank".to_vec(),
             limit: 10,
             locks: Vec::new(),
         },
-        Step::Decide {
+        PinStep::Decide {
             name,
             commits: true,
         },
-        Step::Hold { xid: 7 },
-        Step::Use {},
-        Step::Release { xid: 7 },
+        PinStep::Hold { xid: 7 },
+        PinStep::Use {},
+        PinStep::Release { xid: 7 },
     ];
     let mut seeds: Vec<_> = (steps
         .iter()

@@ -7,7 +7,7 @@ use pgr_core::gcs::egcs::log::{Checkpoint, Entry, EntryKind, HardState, Record};
 use pgr_core::gcs::egcs::mem_disk::MemDisk;
 use pgr_core::gcs::egcs::recover::{self, LogError, Recovered};
 use pgr_core::gcs::egcs::segment::{
-    self, End, Found, HEADER_BYTES, Header, RECORD_HEADER_BYTES, Salt,
+    self, Found, HEADER_BYTES, Header, RECORD_HEADER_BYTES, Salt, SegmentEnd,
 };
 use pgr_core::gcs::egcs::writer::Writer;
 use pgr_core::ids::{Gid, GroupId, MemberId};
@@ -57,7 +57,7 @@ pub fn check(input: &[u8]) -> bool {
     assert_same(&again, &log);
     assert!(matches!(
         segments.last().map(|s| s.end),
-        Some(End::Clean(_))
+        Some(SegmentEnd::Clean(_))
     ));
 
     // The writer goes on where the reader has ended.

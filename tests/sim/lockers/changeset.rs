@@ -1,7 +1,7 @@
 //! What a transaction sends into the order, and the keys that capture would make of it.
 
 use crate::scenario::Plant;
-use pgr_core::certifier::pins::{self, Step};
+use pgr_core::certifier::pins::{self, PinStep};
 use pgr_core::changeset::encode::Builder;
 use pgr_core::changeset::header::{
     FLAG_DETACHED, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED,
@@ -62,7 +62,7 @@ pub enum Grain {
 pub struct Changeset {
     pub xid: u64,
     pub claim: Option<Claim>,
-    pub step: Option<Step>,
+    pub step: Option<PinStep>,
     pub changes_schema: bool,
     /// How many further values of the sequence it asks for.
     pub values: u64,
@@ -74,7 +74,7 @@ pub struct Changeset {
 
 impl Changeset {
     /// One without rows and locks.
-    pub fn empty(xid: u64, step: Option<Step>) -> Changeset {
+    pub fn empty(xid: u64, step: Option<PinStep>) -> Changeset {
         Changeset {
             xid,
             claim: None,
@@ -91,8 +91,10 @@ impl Changeset {
     /// the rules of release 0.3.0.
     pub fn flags(&self, release: Release, mode: GroupMode, plant: Plant) -> u16 {
         let is_lax = match plant {
-            Plant::TrustsPrepared => matches!(self.step, Some(Step::Decide { .. })),
-            Plant::TrustsExpelled => self.step == Some(Step::Use {}) && self.grain != Grain::Twins,
+            Plant::TrustsPrepared => matches!(self.step, Some(PinStep::Decide { .. })),
+            Plant::TrustsExpelled => {
+                self.step == Some(PinStep::Use {}) && self.grain != Grain::Twins
+            }
             Plant::TrustsTwins => self.step.is_none(),
             _ => false,
         };
@@ -121,7 +123,7 @@ impl Changeset {
 
     /// Whether its transaction goes on, and keeps its locks.
     pub fn is_hold(&self) -> bool {
-        matches!(self.step, Some(Step::Hold { .. }))
+        matches!(self.step, Some(PinStep::Hold { .. }))
     }
 
     pub fn keys(&self) -> Vec<Key> {

@@ -3,7 +3,7 @@
 
 use super::changeset::Changeset;
 use super::reference::Reference;
-use pgr_core::certifier::pins::Step;
+use pgr_core::certifier::pins::PinStep;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
 use pgr_core::locks::directory::{Directory, Order};
 use pgr_core::locks::key::{Lock, Space};
@@ -81,7 +81,7 @@ impl Checker {
             .is_some_and(|claim| self.directory.fences(sender.0, claim));
         let locks = if has_locks { &changeset.locks[..] } else { &[] };
         self.ordered(locks);
-        let ends_hold = matches!(step, Some(Step::Use {} | Step::Release { .. }));
+        let ends_hold = matches!(step, Some(PinStep::Use {} | PinStep::Release { .. }));
         let was_held = ends_hold && self.holds.remove(&xid).is_some();
         let Some(gid) = gid else {
             assert_eq!(changeset.values, 0, "a request for values fails");
@@ -92,13 +92,13 @@ impl Checker {
             "GID {gid} has lost its locks, and passes"
         );
         match step {
-            Some(Step::Prepare { .. }) => self.prepared.push(xid),
-            Some(Step::Decide { .. }) => {
+            Some(PinStep::Prepare { .. }) => self.prepared.push(xid),
+            Some(PinStep::Decide { .. }) => {
                 self.prepared.retain(|other| *other != xid);
                 self.count("decision");
             }
-            Some(Step::Hold { .. }) => drop(self.holds.insert(xid, gid)),
-            Some(Step::Use {}) if !has_locks => self.count("pins without locks"),
+            Some(PinStep::Hold { .. }) => drop(self.holds.insert(xid, gid)),
+            Some(PinStep::Use {}) if !has_locks => self.count("pins without locks"),
             _ if changeset.changes_schema => self.count("schema change"),
             _ => {}
         }

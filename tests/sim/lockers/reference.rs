@@ -4,7 +4,7 @@
 //! commit in between, and none while the transaction is prepared.
 
 use super::changeset::{Changeset, RowUse};
-use pgr_core::certifier::pins::Step;
+use pgr_core::certifier::pins::PinStep;
 use pgr_core::ids::Gid;
 use std::collections::BTreeMap;
 
@@ -34,8 +34,8 @@ impl Reference {
     pub fn passed(&mut self, gid: Gid, changeset: &Changeset) -> Option<String> {
         let promised = self.promised.remove(&changeset.xid);
         let (rows, what) = match changeset.step {
-            Some(Step::Decide { commits: false, .. } | Step::Release { .. }) => return None,
-            Some(Step::Decide { .. }) => (promised.expect("it is prepared"), "decision"),
+            Some(PinStep::Decide { commits: false, .. } | PinStep::Release { .. }) => return None,
+            Some(PinStep::Decide { .. }) => (promised.expect("it is prepared"), "decision"),
             _ => (changeset.rows.clone(), "changeset"),
         };
         let wrong = rows.iter().find_map(|used| {
@@ -46,7 +46,7 @@ impl Reference {
         });
         if matches!(
             changeset.step,
-            Some(Step::Prepare { .. } | Step::Hold { .. })
+            Some(PinStep::Prepare { .. } | PinStep::Hold { .. })
         ) {
             self.promised.insert(changeset.xid, rows);
         } else {

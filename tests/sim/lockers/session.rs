@@ -8,7 +8,7 @@ use super::check::Checker;
 use super::habits::Habits;
 use super::maintenance_workers::ENDLESS;
 use crate::scenario::Plant;
-use pgr_core::certifier::pins::Step;
+use pgr_core::certifier::pins::PinStep;
 use pgr_core::ids::Gid;
 use pgr_core::limits::READ_LEASE;
 use pgr_core::locks::ahead::{Ahead, Grant};
@@ -564,16 +564,16 @@ impl Session {
             ..Changeset::empty(xid, None)
         };
         if c.rng.per_mille(c.habits.preparing) {
-            changeset.step = Some(Step::Prepare {
+            changeset.step = Some(PinStep::Prepare {
                 name: xid.to_le_bytes().to_vec(),
                 owner: Vec::new(),
                 limit: 3,
                 locks: Vec::new(),
             });
         } else if c.rng.per_mille(c.habits.holding) {
-            changeset.step = Some(Step::Use {});
+            changeset.step = Some(PinStep::Use {});
             self.held = Some(changeset.clone());
-            changeset.step = Some(Step::Hold { xid });
+            changeset.step = Some(PinStep::Hold { xid });
         } else {
             changeset.changes_schema = c.rng.per_mille(c.habits.migrating);
         }
@@ -628,7 +628,7 @@ impl Session {
         );
         (self.fencing_token, self.state) = (0, State::Ready);
         if let Some(Changeset { xid, .. }) = self.held.take() {
-            self.multicast(c, Changeset::empty(xid, Some(Step::Release { xid })));
+            self.multicast(c, Changeset::empty(xid, Some(PinStep::Release { xid })));
         }
         self.number += 1;
         if released == Released::Elsewhere || was_asking {

@@ -36,21 +36,25 @@ impl Order {
 
     /// Whether a changeset passes whose origin has seen everything. The pins go through a
     /// checkpoint before.
-    fn send(&mut self, step: Option<Step>, keys: &[(u64, LockMode, u8)]) -> Result<bool, Refusal> {
+    fn send(
+        &mut self,
+        step: Option<PinStep>,
+        keys: &[(u64, LockMode, u8)],
+    ) -> Result<bool, Refusal> {
         self.send_at(self.certifier.last_gid(), step, keys)
     }
 
     fn send_at(
         &mut self,
         seen: Gid,
-        step: Option<Step>,
+        step: Option<PinStep>,
         keys: &[(u64, LockMode, u8)],
     ) -> Result<bool, Refusal> {
         let restored = Pins::decoded(&self.pins.encoded());
         assert_eq!(restored.as_ref(), Some(&self.pins));
         assert_eq!(
             step.as_ref()
-                .and_then(|step| Step::decoded(&step.encoded())),
+                .and_then(|step| PinStep::decoded(&step.encoded())),
             step
         );
         let header = Header {
@@ -71,9 +75,9 @@ impl Order {
     }
 }
 
-fn prepare(name: &str) -> Option<Step> {
+fn prepare(name: &str) -> Option<PinStep> {
     let (name, owner, locks) = (name.into(), Vec::new(), Vec::new());
-    Some(Step::Prepare {
+    Some(PinStep::Prepare {
         name,
         owner,
         limit: 2,
@@ -81,8 +85,8 @@ fn prepare(name: &str) -> Option<Step> {
     })
 }
 
-fn decide(name: &str, commits: bool) -> Option<Step> {
-    Some(Step::Decide {
+fn decide(name: &str, commits: bool) -> Option<PinStep> {
+    Some(PinStep::Decide {
         name: name.into(),
         commits,
     })
@@ -102,7 +106,7 @@ fn a_session_learns_the_prepared_holders_of_a_key_one_after_the_other() {
     let shared = (1, LockMode::KeyShare, KEY_LOCK_ONLY);
     assert_eq!(order.send(prepare("a"), &[shared, read(2)]), Ok(true));
     assert_eq!(
-        order.send(Some(Step::Hold { xid: 7 }), &[write(3)]),
+        order.send(Some(PinStep::Hold { xid: 7 }), &[write(3)]),
         Ok(true)
     );
     assert_eq!(order.send(prepare("b"), &[shared]), Ok(true));
@@ -185,7 +189,7 @@ fn a_database_with_a_prepared_transaction_stays() {
 
 #[test]
 fn a_held_commit_passes_with_the_keys_that_it_has_held() {
-    let (hold, uses) = (|| Some(Step::Hold { xid: 7 }), || Some(Step::Use {}));
+    let (hold, uses) = (|| Some(PinStep::Hold { xid: 7 }), || Some(PinStep::Use {}));
     let mut order = Order::new();
     assert_eq!(order.send(hold(), &[write(1)]), Ok(true));
     assert_eq!(order.send(None, &[write(1)]), PINNED);
@@ -204,7 +208,7 @@ fn a_held_commit_passes_with_the_keys_that_it_has_held() {
 #[test]
 fn a_hold_ends_with_its_transaction_its_incarnation_or_its_time() {
     let ends: [fn(&mut Order); 3] = [
-        |order| assert_eq!(order.send(Some(Step::Release { xid: 7 }), &[]), Ok(true)),
+        |order| assert_eq!(order.send(Some(PinStep::Release { xid: 7 }), &[]), Ok(true)),
         |order| order.header.incarnation = Incarnation(2),
         |order| order.header.commit_ts = FOREIGN_COMMIT_MICROS + 1,
     ];
@@ -212,7 +216,7 @@ fn a_hold_ends_with_its_transaction_its_incarnation_or_its_time() {
         let mut order = Order::new();
         assert_eq!(order.send(prepare("a"), &[write(2)]), Ok(true));
         assert_eq!(
-            order.send(Some(Step::Hold { xid: 7 }), &[write(1)]),
+            order.send(Some(PinStep::Hold { xid: 7 }), &[write(1)]),
             Ok(true)
         );
         end(&mut order);
@@ -242,7 +246,7 @@ fn no_time_of_day_ends_the_pins_of_a_foreign_commit() {
     let mut order = Order::new();
     order.header.flags |= FLAG_STRICT;
     assert_eq!(
-        order.send(Some(Step::Hold { xid: 7 }), &[write(1)]),
+        order.send(Some(PinStep::Hold { xid: 7 }), &[write(1)]),
         Ok(true)
     );
     for time in [i64::MIN, FOREIGN_COMMIT_MICROS + 1, i64::MAX] {

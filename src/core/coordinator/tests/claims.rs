@@ -2,7 +2,7 @@
 
 use super::bench::*;
 use crate::certifier::Verdict;
-use crate::certifier::pins::{PREFIX, Step};
+use crate::certifier::pins::{PREFIX, PinStep};
 use crate::changeset::decode::Changeset;
 use crate::changeset::encode::Builder;
 use crate::changeset::header::{
@@ -168,7 +168,7 @@ fn locks_excuse_only_a_key_of_a_whole_relation_and_only_if_all_had_them() {
 fn passes(
     state: &mut Replicated,
     (origin, is_covered): (MemberId, bool),
-    (flags, step): (u16, Option<&Step>),
+    (flags, step): (u16, Option<&PinStep>),
     keys: &[Key],
 ) -> bool {
     let bytes = changeset(
@@ -188,7 +188,7 @@ fn passes(
 
 /// Whether a key of a whole `relation` is excused, after another member has written under it and
 /// has then had these changesets committed.
-fn is_excused_after(relation: u32, later: &[(u16, Option<Step>)]) -> bool {
+fn is_excused_after(relation: u32, later: &[(u16, Option<PinStep>)]) -> bool {
     is_excused(relation, |state| {
         for (flags, step) in later {
             assert!(passes(state, (OTHER, true), (*flags, step.as_ref()), &[]));
@@ -207,8 +207,8 @@ fn is_excused(relation: u32, later: impl FnOnce(&mut Replicated)) -> bool {
     passes(&mut state, (ME, true), (0, None), &[whole])
 }
 
-fn prepare() -> Step {
-    Step::Prepare {
+fn prepare() -> PinStep {
+    PinStep::Prepare {
         name: b"a".to_vec(),
         owner: Vec::new(),
         limit: 1,
@@ -216,9 +216,9 @@ fn prepare() -> Step {
     }
 }
 
-fn decide(commits: bool) -> Step {
+fn decide(commits: bool) -> PinStep {
     let name = b"a".to_vec();
-    Step::Decide { name, commits }
+    PinStep::Decide { name, commits }
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn a_schema_change_ends_it_for_catalogs_and_for_the_tables_that_it_does_not_cove
 #[test]
 fn a_commit_on_foreign_servers_passes_with_a_snapshot_below_the_floor() {
     let mut b = Bench::online();
-    let send = |b: &mut Bench, flags, step: Option<Step>, keys: &[Key]| {
+    let send = |b: &mut Bench, flags, step: Option<PinStep>, keys: &[Key]| {
         let (mut builder, snapshot) = (Builder::new(Vec::new(), Vec::new()), b.core.digest().0);
         keys.iter().for_each(|key| builder.key(*key).expect("room"));
         let flags = flags
@@ -336,7 +336,7 @@ fn a_commit_on_foreign_servers_passes_with_a_snapshot_below_the_floor() {
     send(
         &mut b,
         FLAG_DETACHED,
-        Some(Step::Hold { xid: 1000 }),
+        Some(PinStep::Hold { xid: 1000 }),
         &[key(0)],
     );
     let (mut hash, mut last) = (1, Gid(1));
@@ -348,7 +348,10 @@ fn a_commit_on_foreign_servers_passes_with_a_snapshot_below_the_floor() {
         });
         (last, hash) = (send(&mut b, 0, None, &Vec::from_iter(keys)), hash + 1000);
     }
-    assert_eq!(send(&mut b, 0, Some(Step::Use {}), &[key(0)]), last.next());
+    assert_eq!(
+        send(&mut b, 0, Some(PinStep::Use {}), &[key(0)]),
+        last.next()
+    );
 }
 
 #[test]

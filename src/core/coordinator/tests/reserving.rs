@@ -2,7 +2,7 @@
 //! longer.
 
 use super::bench::*;
-use crate::certifier::pins::{self, Step};
+use crate::certifier::pins::{self, PinStep};
 use crate::changeset::decode::Changeset;
 use crate::changeset::encode::Builder;
 use crate::changeset::header::FLAG_RESERVED;
@@ -308,7 +308,7 @@ fn who_was_refused_is_told_when_there_is_no_order_any_more() {
 fn pins_of_a_foreign_commit_are_ended_by_another_member_in_a_while() {
     let mut b = Bench::online();
     let mut builder = Builder::new(Vec::new(), Vec::new());
-    let hold = Step::Hold { xid: 7 }.encoded();
+    let hold = PinStep::Hold { xid: 7 }.encoded();
     builder.message(pins::PREFIX, &hold).expect("room");
     let flags = FLAG_PINS | FLAG_STRICT | FLAG_DETACHED;
     let plain = changeset(

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// Called before each change, so that a test can interrupt the work there.
-pub type Step<'a> = &'a mut dyn FnMut() -> io::Result<()>;
+pub type BeforeChange<'a> = &'a mut dyn FnMut() -> io::Result<()>;
 
 /// Turns a missing file into `None`.
 pub fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -32,7 +32,7 @@ pub fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Removes a file, a link or a folder.
-pub fn remove(path: &Path, step: Step) -> io::Result<()> {
+pub fn remove(path: &Path, step: BeforeChange) -> io::Result<()> {
     let Some(metadata) = found(fs::symlink_metadata(path))? else {
         return Ok(());
     };
@@ -47,7 +47,7 @@ pub fn remove(path: &Path, step: Step) -> io::Result<()> {
 }
 
 /// Removes the entries of a folder, except those that are `kept`.
-pub fn empty(folder: &Path, kept: &[&str], step: Step) -> io::Result<()> {
+pub fn empty(folder: &Path, kept: &[&str], step: BeforeChange) -> io::Result<()> {
     for entry in list(folder)?.iter().filter(|e| !kept.contains(&name(e))) {
         remove(entry, step)?;
     }
@@ -56,7 +56,7 @@ pub fn empty(folder: &Path, kept: &[&str], step: Step) -> io::Result<()> {
 
 /// Moves a file or a folder, if it is still there. An existing folder stays and takes the entries,
 /// because it may be a link or a mount point.
-pub fn merge(from: &Path, to: &Path, step: Step) -> io::Result<()> {
+pub fn merge(from: &Path, to: &Path, step: BeforeChange) -> io::Result<()> {
     let Some(metadata) = found(fs::symlink_metadata(from))? else {
         return Ok(());
     };

@@ -3,7 +3,7 @@
 use super::disk::Disk;
 use super::log::{Entry, EntryKind, Record};
 use super::recover::{self, LogError};
-use super::segment::{self, End, HEADER_BYTES, Header};
+use super::segment::{self, HEADER_BYTES, Header, SegmentEnd};
 use super::wire::{self, Change};
 use crate::ids::Gid;
 use bytes::Bytes;
@@ -101,7 +101,7 @@ pub fn inspect(dir: &Path, print: bool, out: &mut dyn Write) -> Result<Tail, Log
             writeln!(out, "newest checkpoint: entry {index}, GID {gid}")?;
         }
         if let Some(s) = segments.last()
-            && let End::Torn(at) = s.end
+            && let SegmentEnd::Torn(at) = s.end
         {
             let file = segment::file_name(s.header.segment);
             writeln!(

@@ -11,7 +11,7 @@ use super::order::Order;
 use super::outbox::{Outbox, Proposals};
 use super::quorum::Quorum;
 use super::reader::LogReader;
-use super::recover::{Mark, Recovered};
+use super::recover::{CheckpointMark, Recovered};
 use super::store::Store;
 use super::wire::{self, Assembly, Frame};
 use crate::gcs::{
@@ -90,9 +90,9 @@ pub(super) struct Waiting {
 pub(super) enum AfterAppend {
     Nothing,
     /// The checkpoint can be used.
-    Mark(Mark),
+    Mark(CheckpointMark),
     /// The coordinator restarts from another member's checkpoint.
-    Restore(Box<Checkpoint>, Mark),
+    Restore(Box<Checkpoint>, CheckpointMark),
 }
 
 /// State of a connection to another member.
@@ -534,7 +534,7 @@ impl Gcs for Node {
         let Some(checkpoint) = self.order.checkpoint(seq, gid, state) else {
             return;
         };
-        let mark = Mark {
+        let mark = CheckpointMark {
             index: checkpoint.index,
             term: checkpoint.term,
             gid,

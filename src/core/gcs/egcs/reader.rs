@@ -2,7 +2,7 @@
 
 use super::disk::Disk;
 use super::log::{Checkpoint, Entry, Record};
-use super::recover::Mark;
+use super::recover::CheckpointMark;
 use super::segment::{self, HEADER_BYTES, Header, Scan};
 use crate::ids::{GroupId, MemberId};
 use std::cell::RefCell;
@@ -18,7 +18,7 @@ pub trait LogReader {
     /// `high` is the first index that is not wanted.
     fn entries(&self, low: u64, term: u64, high: u64) -> io::Result<Vec<Entry>>;
     /// The checkpoint that the mark describes.
-    fn checkpoint(&self, mark: Mark) -> io::Result<Checkpoint>;
+    fn checkpoint(&self, mark: CheckpointMark) -> io::Result<Checkpoint>;
 }
 
 /// A log reader for a directory.
@@ -108,7 +108,7 @@ impl<D: Disk> LogReader for DiskReader<D> {
         Err(io::Error::new(io::ErrorKind::NotFound, what))
     }
 
-    fn checkpoint(&self, mark: Mark) -> io::Result<Checkpoint> {
+    fn checkpoint(&self, mark: CheckpointMark) -> io::Result<Checkpoint> {
         let headers = self.headers()?;
         // A checkpoint is written after its entry, so it is in the same segment or a later one.
         let at = headers.iter().rposition(|h| h.first_index <= mark.index);

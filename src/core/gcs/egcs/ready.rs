@@ -4,7 +4,7 @@
 use super::log::{Checkpoint, EntryKind, HardState, Record};
 use super::node::{AfterAppend, CatchUp, Life, Node, RETRY_TICKS, Waiting};
 use super::outbox::Offered;
-use super::recover::Mark;
+use super::recover::CheckpointMark;
 use super::store;
 use super::wire::{self, Change, Frame};
 use crate::gcs::{Event, Output};
@@ -357,7 +357,7 @@ impl Node {
 
     /// Installs another member's checkpoint. One record has both the checkpoint and the hard state,
     /// so that the log never has one without the other.
-    fn install(&mut self, snapshot: &Snapshot) -> Option<(Checkpoint, Mark)> {
+    fn install(&mut self, snapshot: &Snapshot) -> Option<(Checkpoint, CheckpointMark)> {
         let mut fields = super::codec::Fields::new(snapshot.data.clone());
         let checkpoint = match Checkpoint::decode(&mut fields) {
             Ok(c) if c.index == snapshot.get_metadata().index => c,
@@ -366,7 +366,7 @@ impl Node {
                 return None;
             }
         };
-        let mark = Mark {
+        let mark = CheckpointMark {
             index: checkpoint.index,
             term: checkpoint.term,
             gid: checkpoint.gid,

@@ -2,8 +2,8 @@
 
 use super::disk::Disk;
 use super::log::{Checkpoint, Entry, HardState, Record};
-use super::segment::{self, End, HEADER_BYTES, Header, Scan};
-use super::writer::{Contents, Position, Step, Writer};
+use super::segment::{self, HEADER_BYTES, Header, Scan, SegmentEnd};
+use super::writer::{Contents, Position, SegmentStep, Writer};
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::limits::LOG_CACHE_BYTES_MAX;
 use bytes::Bytes;
@@ -50,7 +50,7 @@ impl std::error::Error for LogError {}
 
 /// A checkpoint in the log, without its state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Mark {
+pub struct CheckpointMark {
     /// Last entry that is fully included.
     pub index: u64,
     /// Term of that entry.
@@ -67,7 +67,7 @@ pub struct Recovered {
     /// Newest hard state.
     pub hard_state: HardState,
     /// Checkpoints, oldest first. The log has all entries after the oldest one.
-    pub marks: Vec<Mark>,
+    pub marks: Vec<CheckpointMark>,
     /// Index and term of each entry at which the term changes, beginning with the oldest
     /// checkpoint.
     pub terms: Vec<(u64, u64)>,
@@ -135,13 +135,13 @@ pub fn new_log(group: GroupId, member: MemberId) -> Writer {
 }
 
 /// Carries out the steps immediately.
-pub fn perform(disk: &impl Disk, steps: &[Step]) -> Result<(), LogError> {
+pub fn perform(disk: &impl Disk, steps: &[SegmentStep]) -> Result<(), LogError> {
     for step in steps {
         let (segment, done) = match step {
-            Step::Create { segment, bytes } => {
+            SegmentStep::Create { segment, bytes } => {
                 (segment, disk.create(&segment::file_name(*segment), *bytes))
             }
-            Step::Write {
+            SegmentStep::Write {
                 segment,
                 offset,
                 bytes,
@@ -149,7 +149,7 @@ pub fn perform(disk: &impl Disk, steps: &[Step]) -> Result<(), LogError> {
                 segment,
                 disk.write_at(&segment::file_name(*segment), *offset, bytes),
             ),
-            Step::Sync { segment } => (segment, disk.sync(&segment::file_name(*segment))),
+            SegmentStep::Sync { segment } => (segment, disk.sync(&segment::file_name(*segment))),
         };
         done.map_err(|e| io_error(*segment, e))?;
     }
@@ -168,7 +168,8 @@ pub fn recover(
         return Err(damaged(1, 0, "the group log is missing"));
     };
     secure(disk, last).map_err(|e| io_error(last.header.segment, e))?;
-    let (End::Clean(offset) | End::Torn(offset) | End::Damaged(offset)) = last.end;
+    let (SegmentEnd::Clean(offset) | SegmentEnd::Torn(offset) | SegmentEnd::Damaged(offset)) =
+        last.end;
     let writer = Writer::new(
         group,
         member,
@@ -209,7 +210,7 @@ pub struct Segment {
     /// Highest indexes in the segment.
     pub contents: Contents,
     /// The end of its records.
-    pub end: End,
+    pub end: SegmentEnd,
     /// Offset and bytes of the records that no later record says to be durable. Only for the last
     /// segment.
     unproven: (u64, Bytes),
@@ -252,7 +253,8 @@ fn walk(
             ));
         };
         if let Some(before) = segments.last() {
-            let (End::Clean(at) | End::Torn(at) | End::Damaged(at)) = before.end;
+            let (SegmentEnd::Clean(at) | SegmentEnd::Torn(at) | SegmentEnd::Damaged(at)) =
+                before.end;
             if header.segment != before.header.segment + 1 {
                 let missing = before.header.segment + 1;
                 return Err(damaged(missing, 0, "the segment is missing"));
@@ -305,11 +307,11 @@ fn scan_segment(
         see(&header, &found).map_err(|what| damaged(header.segment, found.offset, &what))?;
     }
     let end = scan.end();
-    if let End::Damaged(at) = end {
+    if let SegmentEnd::Damaged(at) = end {
         let what = "bytes that were durable are no record, and records follow";
         return Err(damaged(header.segment, at, what));
     }
-    let (End::Clean(at) | End::Torn(at) | End::Damaged(at)) = end;
+    let (SegmentEnd::Clean(at) | SegmentEnd::Torn(at) | SegmentEnd::Damaged(at)) = end;
     if scan.synced() > at {
         return Err(damaged(header.segment, at, "durable records are missing"));
     }
@@ -462,7 +464,7 @@ impl Fold {
         if self.first != 0 && c.index > self.out.last_index {
             return Err(format!("checkpoint {} is ahead of the entries", c.index));
         }
-        self.out.marks.push(Mark {
+        self.out.marks.push(CheckpointMark {
             index: c.index,
             term: c.term,
             gid: c.gid,

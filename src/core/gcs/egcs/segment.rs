@@ -152,7 +152,7 @@ pub struct Found {
 
 /// The end of a segment's records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum End {
+pub enum SegmentEnd {
     /// No bytes of this segment follow this offset.
     Clean(u64),
     /// Remains of writes that were never durable follow this offset.
@@ -202,7 +202,7 @@ impl Scan {
     }
 
     /// The end of the records. To be called after the iterator has ended.
-    pub fn end(&self) -> End {
+    pub fn end(&self) -> SegmentEnd {
         let at = self.at as u64;
         let rest = &self.bytes[self.at.min(self.bytes.len())..];
         let mut torn = rest.iter().take(RECORD_HEADER_BYTES).any(|&b| b != 0);
@@ -213,11 +213,15 @@ impl Scan {
             {
                 torn = true;
                 if u64::from(synced) > at {
-                    return End::Damaged(at);
+                    return SegmentEnd::Damaged(at);
                 }
             }
         }
-        if torn { End::Torn(at) } else { End::Clean(at) }
+        if torn {
+            SegmentEnd::Torn(at)
+        } else {
+            SegmentEnd::Clean(at)
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::log::{self, Checkpoint, EntryKind, Member};
 use super::reader::LogReader;
-use super::recover::{Mark, Recovered};
+use super::recover::{CheckpointMark, Recovered};
 use crate::ids::{Gid, MemberId};
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
@@ -26,7 +26,7 @@ pub struct Store {
     /// Older entries that were read ahead of their delivery.
     window: RefCell<VecDeque<Entry>>,
     /// Durable checkpoints, oldest first.
-    marks: VecDeque<Mark>,
+    marks: VecDeque<CheckpointMark>,
     /// The current members. A snapshot is made for one of them.
     members: BTreeMap<MemberId, Member>,
     /// Last GID that all members are known to have.
@@ -108,12 +108,12 @@ impl Store {
     }
 
     /// Durable checkpoints, oldest first.
-    pub fn marks(&self) -> &VecDeque<Mark> {
+    pub fn marks(&self) -> &VecDeque<CheckpointMark> {
         &self.marks
     }
 
     /// Adds a checkpoint that has become durable. It is useless if the log was restored since.
-    pub fn add_mark(&mut self, mark: Mark) {
+    pub fn add_mark(&mut self, mark: CheckpointMark) {
         if mark.index >= self.base.0 {
             self.marks.push_back(mark);
         }
@@ -177,7 +177,7 @@ impl Store {
     }
 
     /// Drops older checkpoints than this one, and the entries that it includes.
-    pub fn compact(&mut self, mark: Mark) {
+    pub fn compact(&mut self, mark: CheckpointMark) {
         while self.marks.front().is_some_and(|m| m.index < mark.index) {
             self.marks.pop_front();
         }
@@ -223,7 +223,7 @@ impl Store {
     }
 
     /// The newest checkpoint from which a copy with this GID can start.
-    pub fn mark_for(&self, gid: Gid) -> Option<Mark> {
+    pub fn mark_for(&self, gid: Gid) -> Option<CheckpointMark> {
         self.marks.iter().rev().find(|m| m.gid <= gid).copied()
     }
 

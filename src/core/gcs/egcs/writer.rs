@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 /// An operation on a segment's file ([`segment::file_name`]). A step starts only when all earlier
 /// ones are done.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum SegmentStep {
     /// Create the file with this many zeros, durable with its name. Not needed if the file was
     /// created ahead (see [`Writer::upcoming`]).
     Create {
@@ -122,7 +122,7 @@ impl Writer {
     /// Appends the steps to `steps` that make these records durable. Appends come in the order of
     /// their tickets. Several may be planned before the first is done, and one sync of a segment
     /// may then cover all of them.
-    pub fn append(&mut self, ticket: u64, records: &[Record], steps: &mut Vec<Step>) {
+    pub fn append(&mut self, ticket: u64, records: &[Record], steps: &mut Vec<SegmentStep>) {
         let mut buf = Vec::with_capacity(
             records
                 .iter()
@@ -165,8 +165,8 @@ impl Writer {
         }
     }
 
-    /// Number and normal size of the next segment, to create its file ahead. If [`Step::Create`]
-    /// later asks for a larger file, it must be created again.
+    /// Number and normal size of the next segment, to create its file ahead. If
+    /// [`SegmentStep::Create`] later asks for a larger file, it must be created again.
     pub fn upcoming(&self) -> (u64, u64) {
         (self.current() + 1, self.segment_bytes)
     }
@@ -195,25 +195,25 @@ impl Writer {
         self.segments.back().map_or(0, |c| c.segment)
     }
 
-    fn flush(&mut self, start: u64, bytes: Vec<u8>, steps: &mut Vec<Step>) {
+    fn flush(&mut self, start: u64, bytes: Vec<u8>, steps: &mut Vec<SegmentStep>) {
         if bytes.is_empty() {
             return;
         }
         let segment = self.current();
-        steps.push(Step::Write {
+        steps.push(SegmentStep::Write {
             segment,
             offset: start,
             bytes,
         });
-        steps.push(Step::Sync { segment });
+        steps.push(SegmentStep::Sync { segment });
     }
 
     /// Begins a segment with room for a record of `len` bytes. The previous segment is synced
     /// before, so only the last segment can be torn.
-    fn begin(&mut self, len: u64, steps: &mut Vec<Step>) {
+    fn begin(&mut self, len: u64, steps: &mut Vec<SegmentStep>) {
         if self.offset > self.synced && self.current() != 0 {
             // An earlier append to it is still in progress.
-            steps.push(Step::Sync {
+            steps.push(SegmentStep::Sync {
                 segment: self.current(),
             });
         }
@@ -230,7 +230,7 @@ impl Writer {
         self.size = self.segment_bytes.max(preamble as u64 + len);
         self.first_index = self.next_index;
         self.synced = 0;
-        steps.push(Step::Create {
+        steps.push(SegmentStep::Create {
             segment,
             bytes: self.size,
         });
@@ -246,7 +246,7 @@ impl Writer {
         segment::encode_record(&state, self.salt, self.number, 0, &mut bytes);
         self.number += 1;
         self.offset = bytes.len() as u64;
-        steps.push(Step::Write {
+        steps.push(SegmentStep::Write {
             segment,
             offset: 0,
             bytes,

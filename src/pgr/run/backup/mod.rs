@@ -15,7 +15,7 @@ mod schedule;
 mod stanza;
 
 pub use archive::{push, server_arguments, set_default_timeout};
-pub use plan::{Plan, Source};
+pub use plan::{BackupPlan, RestoreSource};
 pub use restore::{Restore, is_restored};
 pub use schedule::{check_name, spawn};
 pub use stanza::Current;

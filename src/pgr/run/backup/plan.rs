@@ -12,16 +12,16 @@ use std::str::FromStr;
 const DAY: i64 = 86_400;
 
 #[derive(Clone)]
-pub struct Plan {
+pub struct BackupPlan {
     pub repository: Repository,
     /// `None` if the repository is only read.
     pub schedule: Option<Schedule>,
-    pub restore: Option<Source>,
+    pub restore: Option<RestoreSource>,
 }
 
 /// What to restore.
 #[derive(Clone)]
-pub struct Source {
+pub struct RestoreSource {
     /// That of a group, or of one stanza.
     pub name: String,
     pub goal: Goal,
@@ -46,9 +46,9 @@ pub enum Goal {
 /// A duration, or `off`.
 struct Interval(Option<Seconds>);
 
-impl Plan {
+impl BackupPlan {
     /// `None` if the user has named no repository. `group` is the name of a new group.
-    pub fn of(flags: Backups, group: &str) -> Result<Option<Plan>> {
+    pub fn of(flags: Backups, group: &str) -> Result<Option<BackupPlan>> {
         let interval: Option<Interval> = option(
             "--backup-interval",
             flags.backup_interval,
@@ -82,14 +82,14 @@ impl Plan {
             return Ok(None);
         };
         let interval = interval.map_or(Some(Seconds(DAY)), |given| given.0);
-        Ok(Some(Plan {
+        Ok(Some(BackupPlan {
             repository,
             schedule: interval.map(|interval| Schedule {
                 interval: interval.0,
                 anchor: anchor.map_or(0, |given| given.0),
                 retention: retention.map_or(14 * DAY, |given| given.0),
             }),
-            restore: source.map(|name| Source {
+            restore: source.map(|name| RestoreSource {
                 name,
                 goal: goal.unwrap_or(Goal::Latest),
             }),

@@ -2,7 +2,7 @@
 
 use super::archive::shell_command;
 use super::moment::Moment;
-use super::plan::{Goal, Plan, Source};
+use super::plan::{BackupPlan, Goal, RestoreSource};
 use super::reach::{Commit, last_commit};
 use super::repository::{PROGRAM, Repository};
 use super::stanza::{Backup, Name, Stanza, groups_since, spelled};
@@ -161,7 +161,12 @@ fn is_meant(name: &Name, source: &str) -> bool {
 ///
 /// With that name, the repository is not read: a wiped member must be able to return while it is
 /// out of reach.
-pub fn is_restored(plan: &Plan, source: &Source, name: &str, group: &State) -> Result<bool> {
+pub fn is_restored(
+    plan: &BackupPlan,
+    source: &RestoreSource,
+    name: &str,
+    group: &State,
+) -> Result<bool> {
     let is_source = group.name == source.name
         || Name::parse(&source.name).is_some_and(|stanza| stanza.group_id == group.group.0);
     if is_source || group.name == name {

@@ -12,7 +12,7 @@ use crate::new_member::during;
 use crate::report::Report;
 use crate::run::children::is_stopping;
 use crate::run::log::say;
-use crate::target::{RESTART, Target};
+use crate::target::{RESTART, TargetServer};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
 use pgr_core::datadir::group_file::{self, INVITATION, State};
@@ -59,7 +59,7 @@ struct Scheduler {
     retry: Option<Duration>,
 }
 
-pub fn spawn(repository: Repository, schedule: Schedule, target: Target) {
+pub fn spawn(repository: Repository, schedule: Schedule, target: TargetServer) {
     let mut scheduler = Scheduler {
         repository,
         schedule,

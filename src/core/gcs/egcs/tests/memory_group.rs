@@ -7,7 +7,7 @@ use crate::gcs::egcs::mem_disk::MemDisk;
 use crate::gcs::egcs::members::{JoinReply, JoinRequest};
 use crate::gcs::egcs::reader::DiskReader;
 use crate::gcs::egcs::recover::{self, LogError, Recovered};
-use crate::gcs::egcs::writer::{Step, Writer};
+use crate::gcs::egcs::writer::{SegmentStep, Writer};
 use crate::gcs::egcs::{Config, Node};
 use crate::gcs::{Gcs, Input, Output, View};
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
@@ -73,7 +73,7 @@ pub struct Server {
     pub incarnation: u32,
     pub app: App,
     writer: Option<Writer>,
-    steps: VecDeque<(u64, Vec<Step>)>,
+    steps: VecDeque<(u64, Vec<SegmentStep>)>,
     /// Last GID of the copy with which it started.
     pub base: Gid,
     /// Whether it has caught up before.
@@ -292,7 +292,7 @@ impl MemoryGroup {
         for step in server.steps.iter().flat_map(|(_, steps)| steps) {
             let mut step = step.clone();
             let mut whole = true;
-            if let Step::Write { bytes: written, .. } = &mut step {
+            if let SegmentStep::Write { bytes: written, .. } = &mut step {
                 whole = written.len() <= bytes;
                 written.truncate(bytes);
                 bytes -= written.len();

@@ -8,7 +8,7 @@ use crate::gcs::egcs::mem_disk::MemDisk;
 use crate::gcs::egcs::reader::{DiskReader, LogReader};
 use crate::gcs::egcs::recover::{self, LogError, Recovered};
 use crate::gcs::egcs::segment::{self, HEADER_BYTES};
-use crate::gcs::egcs::writer::{Step, Writer};
+use crate::gcs::egcs::writer::{SegmentStep, Writer};
 use crate::ids::{Gid, GroupId, MemberId};
 use bytes::Bytes;
 
@@ -68,7 +68,7 @@ impl Log {
         ))
     }
 
-    fn plan(&mut self, records: &[Record]) -> Vec<Step> {
+    fn plan(&mut self, records: &[Record]) -> Vec<SegmentStep> {
         let mut steps = Vec::new();
         self.ticket += 1;
         self.writer.append(self.ticket, records, &mut steps);
@@ -121,7 +121,11 @@ fn torn_tail_is_cut_at_every_byte() {
     let mut log = Log::new();
     log.append(&[hard_state(2, 1), entry(2, 2, 100)]);
     let steps = log.plan(&[entry(3, 2, 40), hard_state(3, 2), entry(4, 3, 30)]);
-    let [Step::Write { offset, bytes, .. }, Step::Sync { .. }] = &steps[..] else {
+    let [
+        SegmentStep::Write { offset, bytes, .. },
+        SegmentStep::Sync { .. },
+    ] = &steps[..]
+    else {
         panic!("{steps:?}");
     };
     let name = last_segment(&log.disk);
@@ -237,7 +241,7 @@ fn torn_segment_that_is_not_the_last_is_refused() {
     let log = many_segments();
     let names = log.disk.list().unwrap();
     let (_, scan) = recover::check(&log.disk, GROUP, ME, &mut |_, _| ()).unwrap();
-    let segment::End::Clean(end) = scan[1].end else {
+    let segment::SegmentEnd::Clean(end) = scan[1].end else {
         panic!("{:?}", scan[1]);
     };
     log.disk.write_at(&names[1], end - 50, &[0; 50]).unwrap();
@@ -369,7 +373,11 @@ fn remains_that_a_failed_sync_left_on_the_medium_only_are_overwritten() {
     let mut log = Log::new();
     log.append(&[hard_state(2, 1), entry(2, 2, 100)]);
     let steps = log.plan(&[entry(3, 2, 40), entry(4, 2, 40)]);
-    let [Step::Write { offset, bytes, .. }, Step::Sync { .. }] = &steps[..] else {
+    let [
+        SegmentStep::Write { offset, bytes, .. },
+        SegmentStep::Sync { .. },
+    ] = &steps[..]
+    else {
         panic!("{steps:?}");
     };
     // Only the second record reached the disk. The first start does not remove it.
