@@ -154,7 +154,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
             let own = is_confirmed
                 .then(|| table.next_value(space))
                 .flatten()
-                .inspect(|_| loans::count_use(table, space));
+                .inspect(|_| loans::count_use(table, space, true));
             let is_slow = own.is_none() && table.is_slow(space);
             (own, table.head.stocks.last_set(), is_slow)
         });

@@ -412,7 +412,7 @@ pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
             (true, 0) if request.keeps => Err(()),
             (true, _) => Ok(table
                 .take(me(), &request.locks, request.keeps)
-                .inspect(|_| loans::count_use(table, space))
+                .inspect(|_| loans::count_use(table, space, false))
                 .map(Outcome::Granted)),
         };
         (taken, taken == Ok(None) && table.is_slow(space))

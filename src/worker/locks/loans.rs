@@ -63,9 +63,10 @@ fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
 }
 
 /// Called when the session has taken locks or a value of this space without a question.
-pub fn count_use(table: &Table<'_>, space: Space) {
+pub fn count_use(table: &Table<'_>, space: Space, is_sequence: bool) {
     if !table.serves(space) {
         TRIPS.with_borrow_mut(Trips::count_use);
+        with(|s| s.loan_policy.count_use((space, is_sequence)));
         shmem::sessions().counters.loan_uses.fetch_add(1, Relaxed);
     }
 }
@@ -88,22 +89,28 @@ pub fn has_value(sequence: Space) -> bool {
     with_table(|table| table.has_borrowed_value(sequence))
 }
 
-/// Called when the session has taken its last lock for now: at the end of a transaction, or when
-/// its client's request is done.
+/// Called when a transaction has taken its last lock.
 pub fn end() {
     // A background worker has no requests, so each transaction counts as one.
     if !backend::is_client() {
         TRIPS.set(Trips::NONE);
     }
+    with(|s| s.loan_policy.end_transaction());
+    give_back();
+}
+
+fn give_back() {
     // If the queue is full, the next call tries again.
     if !is_borrowing() || send(0, Question::Return {}) {
-        with(|s| s.loan_policy = Default::default());
+        with(|s| s.loan_policy.end_borrowing());
     }
 }
 
 /// Called when the client's request is done.
 pub fn request_done() {
     TRIPS.set(Trips::NONE);
-    end();
+    if !with(|s| s.loan_policy.keeps_after_request()) {
+        give_back();
+    }
     group_locks::set_counts_trips(is_borrowing());
 }

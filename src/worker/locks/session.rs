@@ -221,7 +221,7 @@ thread_local! {
                 subtransaction: 0,
                 generation: 0,
             },
-            loan_policy: LoanPolicy::new(),
+            loan_policy: LoanPolicy::NEW,
         }))
     };
     /// Whether this process takes part; `None` until that is known.

@@ -74,9 +74,12 @@ fn functions_and_triggers_take_a_few_round_trips_for_many_rows() {
     // The first run finds its sequences empty. On a slow machine, a loan may end by its age.
     let fewest = jobs.map(|sql| {
         let count = |n: u32| {
-            let before = trips(&mut client);
-            run(&mut client, &sql.replace("$n", &n.to_string()));
-            trips(&mut client) - before
+            // A new session has no earlier loan to repeat.
+            trips(&mut session(
+                &group,
+                AWAY,
+                &sql.replace("$n", &n.to_string()),
+            ))
         };
         (1..=3).map(count).min().expect("three runs")
     });
@@ -91,7 +94,44 @@ fn functions_and_triggers_take_a_few_round_trips_for_many_rows() {
 }
 
 #[test]
-fn a_batch_borrows_and_single_statements_do_not() {
+fn a_borrower_that_is_idle_in_its_transaction_holds_only_its_rows() {
+    support::share_group();
+    let group = with_home("loans-idle", TABLES);
+    let mut idle = session(&group, AWAY, "BEGIN");
+    let insert = "INSERT INTO events (user_id) VALUES (100) RETURNING id";
+    let next_id = |client: &mut Client| {
+        client
+            .query_one(insert, &[])
+            .expect(insert)
+            .get::<_, i64>(0)
+    };
+    for id in 1..=30 {
+        run(
+            &mut idle,
+            &format!("UPDATE users SET n = 1 WHERE id = {id}"),
+        );
+        assert_eq!(next_id(&mut idle), id);
+    }
+    assert!(trips(&mut idle) < 40);
+    for (member, id) in [(3, 31), (1, 33)] {
+        let mut other = group.client(member);
+        fails(
+            &mut other,
+            "SELECT FROM users WHERE id = 30 FOR UPDATE NOWAIT",
+            "55P03",
+        );
+        run(
+            &mut other,
+            "SELECT FROM users WHERE id = 31 FOR UPDATE NOWAIT",
+        );
+        assert_eq!([next_id(&mut other), next_id(&mut idle)], [id, id + 1]);
+    }
+    run(&mut idle, "COMMIT");
+    group.assert_identical();
+}
+
+#[test]
+fn batches_and_long_transactions_borrow_and_short_ones_do_not() {
     let group = with_home("loans-batch", TABLES);
     let mut wire = Session::connect(&group, AWAY);
     let mut trips_of = |statements: usize, has_one_sync: bool| {
@@ -112,13 +152,15 @@ fn a_batch_borrows_and_single_statements_do_not() {
             }
         }
     };
+    assert_eq!(trips_of(5, false), 5);
     // On a slow machine, a loan may end by its age.
-    let fewest = (0..3).map(|_| trips_of(200, true)).min();
-    assert!(matches!(fewest, Some(3..=8)), "{fewest:?}");
-    assert_eq!(trips_of(10, false), 10);
+    let mut fewest = |has_one_sync| (0..4).map(|_| trips_of(50, has_one_sync)).min();
+    assert_eq!(fewest(false), Some(6));
+    // From its second run on, a batch borrows with its first round trip.
+    assert_eq!(fewest(true), Some(1));
     assert_eq!(
         number(&mut group.client(1), "SELECT sum(n) FROM users"),
-        610
+        405
     );
 }
 
