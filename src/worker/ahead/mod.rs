@@ -37,6 +37,9 @@ use std::rc::Rc;
 /// by this factor, up to `PREFETCH_MAX`.
 const COPY_VALUES: u32 = 16;
 
+/// One row seldom calls more hooks. A statement that does may have more rows than expected.
+const HOOKS_OF_ONE_ROW: u8 = 4;
+
 /// A statement that may ask ahead.
 struct Statement {
     query: Query,
@@ -50,6 +53,8 @@ enum Kind {
         plan: Plan,
         /// Found when the first lock or value is needed.
         nodes: Option<Vec<NodeGuess>>,
+        /// The calls of hooks that have passed without nodes, for [`is_one_borrowed_row`].
+        passed: u8,
     },
     Copy {
         /// The OID of each sequence, and the number of values in the last request for it.
@@ -107,7 +112,14 @@ pub fn query_runs(query: &sys::QueryDesc, count: u64) -> Result<()> {
         return Ok(());
     }
     let plan = Plan::of(query);
-    begin(plan.query(), Kind::Query { plan, nodes: None })
+    begin(
+        plan.query(),
+        Kind::Query {
+            plan,
+            nodes: None,
+            passed: 0,
+        },
+    )
 }
 
 /// Called before COPY FROM reads its rows.
@@ -147,12 +159,20 @@ fn with_nodes<T: Default>(body: impl FnOnce(&mut [NodeGuess]) -> Result<T>) -> R
     let Some(statement) = innermost() else {
         return Ok(T::default());
     };
-    let Kind::Query { plan, nodes } = &mut *statement.kind.borrow_mut() else {
+    let Kind::Query {
+        plan,
+        nodes,
+        passed,
+    } = &mut *statement.kind.borrow_mut()
+    else {
         return Ok(T::default());
     };
     let nodes = match nodes {
         Some(nodes) => nodes,
-        None if is_one_borrowed_row(*plan) => nodes.insert(Vec::new()),
+        None if *passed < HOOKS_OF_ONE_ROW && (*passed > 0 || is_one_borrowed_row(*plan)) => {
+            *passed += 1;
+            return Ok(T::default());
+        }
         None => {
             let found = plan.locking_nodes()?.into_iter();
             nodes.insert(found.map(|node| NodeGuess::new(*plan, node)).collect())

@@ -109,7 +109,7 @@ fn give_back() {
 /// Called when the client's request is done.
 pub fn request_done() {
     TRIPS.set(Trips::NONE);
-    if !with(|s| s.loan_policy.keeps_after_request()) {
+    if !(is_on() && with(|s| s.loan_policy.keeps_after_request())) {
         give_back();
     }
     group_locks::set_counts_trips(is_borrowing());

@@ -126,8 +126,34 @@ fn a_borrower_that_is_idle_in_its_transaction_holds_only_its_rows() {
         );
         assert_eq!([next_id(&mut other), next_id(&mut idle)], [id, id + 1]);
     }
+    group.execute(3, "SELECT setval('events_id_seq', 500)");
+    assert_eq!(next_id(&mut idle), 501);
+    run(&mut idle, "SET replication_enable_loans = off");
+    let before = trips(&mut idle);
+    for id in 41..=70 {
+        run(
+            &mut idle,
+            &format!("UPDATE users SET n = 1 WHERE id = {id}"),
+        );
+    }
+    // The last loan ends a moment after the SET.
+    assert!(trips(&mut idle) - before > 10);
     run(&mut idle, "COMMIT");
     group.assert_identical();
+}
+
+#[test]
+fn a_borrower_guesses_the_rows_that_the_planner_did_not_expect() {
+    support::share_group();
+    let group = with_home("loans-unexpected", TABLES);
+    let _holder = session(
+        &group,
+        3,
+        "BEGIN; SELECT FROM users WHERE id > 800 FOR KEY SHARE",
+    );
+    let update = "UPDATE users SET n = 1 WHERE id > 800 AND id * 0 = 0 AND n * 0 = 0";
+    let trips = trips(&mut session(&group, AWAY, &after_loop(update)));
+    assert!(trips < 40, "{trips} round trips");
 }
 
 #[test]

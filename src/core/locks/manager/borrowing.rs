@@ -21,10 +21,23 @@ const TRIPS_MIN: u32 = 2;
 /// directory that this member is slow to deliver.
 const TICKS_MAX: u32 = 5;
 
+/// A session that works asks again after each loan. One that has not for so many ticks is idle in
+/// its transaction, or hangs.
+const IDLE_TICKS: u32 = 2 * TICKS_MAX;
+
+/// What a session wants to borrow.
+#[derive(Debug, Default)]
+struct Wanted {
+    /// The value says whether it is a sequence.
+    spaces: BTreeMap<Space, bool>,
+    /// Ticks since the session's last request.
+    ticks: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// What the sessions want to borrow, by slot. The value says whether it is a sequence.
-    requests: BTreeMap<u32, BTreeMap<Space, bool>>,
+    /// What the sessions want to borrow, by slot.
+    requests: BTreeMap<u32, Wanted>,
     /// When the last loan request was sent.
     asked: Duration,
     term: Option<Term>,
@@ -41,6 +54,13 @@ struct Term {
 }
 
 impl State {
+    /// The sessions for which loans are worth keeping.
+    fn users(&self) -> impl Iterator<Item = (&u32, &Wanted)> {
+        self.requests
+            .iter()
+            .filter(|(_, wanted)| wanted.ticks < IDLE_TICKS)
+    }
+
     pub fn is_idle(&self) -> bool {
         self.term.is_none()
     }
@@ -51,7 +71,7 @@ impl<S: Server> Manager<S> {
     pub(super) fn want_loan(&mut self, slot: u32, space: Space, is_sequence: bool) {
         if self.directory.mode().lends_tables() && space.is_relation() {
             let requests = self.borrowing.requests.entry(slot).or_default();
-            requests.insert(space, is_sequence);
+            requests.spaces.insert(space, is_sequence);
         }
     }
 
@@ -62,7 +82,11 @@ impl<S: Server> Manager<S> {
     }
 
     fn return_unwanted(&mut self) {
-        let is_wanted = |space| (self.borrowing.requests.values()).any(|w| w.contains_key(&space));
+        let is_wanted = |space| {
+            self.borrowing
+                .users()
+                .any(|(_, w)| w.spaces.contains_key(&space))
+        };
         if !(self.server).with_table(|table| table.loans().borrowed().any(is_wanted)) {
             self.return_loans();
         }
@@ -90,11 +114,12 @@ impl<S: Server> Manager<S> {
 
     /// Called after a request of a session has gone to a home. A loan then comes with the answer.
     pub(super) fn send_loan_requests(&mut self, slot: u32) {
-        let Some(spaces) = self.borrowing.requests.get(&slot) else {
+        let Some(wanted) = self.borrowing.requests.get_mut(&slot) else {
             return;
         };
+        wanted.ticks = 0;
         let mut requests = BTreeMap::<MemberId, LoanRequest>::new();
-        for (space, is_sequence) in spaces {
+        for (space, is_sequence) in &wanted.spaces {
             let request = requests.entry(self.directory.home(*space).member);
             match (request.or_default(), is_sequence) {
                 (request, true) => request.sequences.push(*space),
@@ -147,7 +172,7 @@ impl<S: Server> Manager<S> {
     /// Handles a home at which requests wait for a loan.
     pub(super) fn recalled(&mut self, home: MemberId) {
         let waits = |slot: &u32| self.pending.contains_key(slot) || self.prefetch.is_open(*slot);
-        let is_in_use = !self.borrowing.requests.keys().all(waits);
+        let is_in_use = !self.borrowing.users().all(|(slot, _)| waits(slot));
         let now = self.server.now();
         match &mut self.borrowing.term {
             Some(term) if is_in_use && now < term.young_until && term.extensions < TRIPS_MIN => {
@@ -159,6 +184,9 @@ impl<S: Server> Manager<S> {
     }
 
     pub(super) fn tick_borrowing(&mut self) {
+        for wanted in self.borrowing.requests.values_mut() {
+            wanted.ticks = wanted.ticks.saturating_add(1);
+        }
         if let Some(term) = &mut self.borrowing.term {
             term.ticks += 1;
             if term.ticks >= TICKS_MAX {
