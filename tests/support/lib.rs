@@ -255,6 +255,7 @@ fn with_init(options: UpOptions, dir: &std::path::Path, init: &str) -> UpOptions
 
 fn used_group(options: &UpOptions, init: &str) -> Option<TestGroup> {
     let (used, baseline) = shared::take(options)?;
+    ports::give_back(options.port);
     eprintln!("shares {}", used.dir.display());
     let mut group = TestGroup::of(Some(used));
     group.baseline = Some(baseline);

@@ -12,6 +12,8 @@ const FIRST: u16 = 20_000;
 const WIDTH: u16 = 10;
 const SLOTS: u16 = 600;
 
+static LOCKS: Mutex<Vec<(u16, TcpListener)>> = Mutex::new(Vec::new());
+
 /// The first port of a slot. Blocks of ports for clients alternate with blocks for group traffic.
 fn base(slot: u16) -> u16 {
     let offset = slot * WIDTH;
@@ -25,7 +27,6 @@ fn ports(base: u16) -> impl Iterator<Item = u16> {
 
 /// Returns the port of member 1 for a new group. Its ports stay taken until this process ends.
 pub fn take() -> u16 {
-    static LOCKS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
     let bind = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
     let (base, lock) = (0..SLOTS)
         .map(base)
@@ -35,8 +36,14 @@ pub fn take() -> u16 {
         })
         .expect("free ports for a group");
     let mut locks = LOCKS.lock().expect("nothing fails while it is locked");
-    locks.push(lock);
+    locks.push((base, lock));
     base
+}
+
+/// Frees ports of [`take`] that no group has used.
+pub fn give_back(base: u16) {
+    let mut locks = LOCKS.lock().expect("nothing fails while it is locked");
+    locks.retain(|(taken, _)| *taken != base);
 }
 
 #[test]
