@@ -143,6 +143,7 @@ fn a_change_of_another_row_is_found_before_all_rows_are_read() {
 #[test]
 fn a_member_with_other_rows_takes_a_new_copy_by_itself() {
     let group = checked_group("checks-copy");
+    group.allow_lost_locks();
     // Not all of its values can be read.
     group.execute(1, "DROP TABLE \"Odd name\"");
     let third = group.member(3).expect("member");

@@ -165,6 +165,7 @@ fn a_server_with_another_secret_gets_nothing() {
 #[test]
 fn the_member_that_began_the_group_takes_a_copy_with_all_databases_and_tablespaces() {
     let group = group("copies-diverged", 3, TABLES);
+    group.allow_lost_locks();
     add_tablespace(&group);
     let first = &group.servers[0];
     let file: String =

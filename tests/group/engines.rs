@@ -128,6 +128,7 @@ fn ten_times_to_corosync_and_back_under_pgbench() {
 fn a_group_goes_from_engine_to_engine_and_outlives_their_daemons() {
     network::enter_own().expect("a network");
     let group = group("engines", 3, TABLE);
+    group.allow_lost_locks();
     let mut former = None;
     for engine in ["spread", "ensemble", "appia"] {
         let mut daemons = Daemons::real(engine, 3).unwrap_or_else(|| Daemons::fake(engine, 3));

@@ -75,6 +75,7 @@ fn members_share_an_archive_and_their_backups_and_standbys_do_not_mix() {
 #[test]
 fn a_copy_takes_a_timeline_whatever_interrupts_its_first_start() {
     let mut group = archiving_group("timeline-crash", 2);
+    group.allow_lost_locks();
     let copy = group.prepare_join(&mut |_| {}).expect("a base backup");
     group.execute(1, "INSERT INTO t VALUES (1)");
     // The first start fails once the label is gone, the second one in the checkpoint on the new
@@ -104,6 +105,7 @@ fn a_copy_takes_a_timeline_whatever_interrupts_its_first_start() {
 #[test]
 fn each_new_copy_has_a_later_timeline() {
     let group = archiving_group("timeline-copies", 3);
+    group.allow_lost_locks();
     let server = &group.servers[2];
     let first = timeline(server);
     group.execute(

@@ -443,8 +443,8 @@ impl TestGroup {
         self.keeps_rule.store(false, Ordering::Relaxed);
     }
 
-    /// For a test that pauses a member, or cuts it off. Sessions may be in the way of helpers once
-    /// a member has lost its locks.
+    /// For a test that pauses, replaces or cuts off a member. Sessions may be in the way of helpers
+    /// once a member has lost its locks.
     pub fn allow_lost_locks(&self) {
         self.has_faults.store(true, Ordering::Relaxed);
     }
@@ -630,6 +630,7 @@ impl TestGroup {
 
     /// Waits until a server has replaced its data, and is back as member `number`.
     pub fn await_resync(&self, server: &Server, number: i32) {
+        self.allow_lost_locks();
         let is_new = || {
             let state = status::group_state(server).ok()?;
             (state.state == "online" && state.member == number).then_some(())
