@@ -105,6 +105,10 @@ pub fn run(all: &[Clients<'_>], seconds: u32, dir: &Path) -> Vec<Outcome> {
         pgbench.args(["-n", "-M", "prepared", "--max-tries=0", "--log"]);
         pgbench.arg(format!("--log-prefix={}/log", dir.display()));
         pgbench.args([format!("--time={seconds}"), format!("--client={count}")]);
+        // While a client prepares a statement, all clients of its thread wait for that round trip.
+        if *is_far {
+            pgbench.arg(format!("--jobs={count}"));
+        }
         load.add_to(&mut pgbench, dir);
         pgbench
             .arg(format!("{} host={host}", server.url("app")))
@@ -139,8 +143,12 @@ fn outcome(child: Child, dir: &Path) -> Outcome {
         let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok());
         number.unwrap_or_else(|| panic!("no \"{prefix}\" in {text}"))
     };
-    let lines = std::fs::read_to_string(&log).expect("the log of pgbench");
-    std::fs::remove_file(log).expect("the log of pgbench");
+    let of_threads = (1_u32..).map(|thread| log.with_added_extension(thread.to_string()));
+    let mut lines = String::new();
+    for log in std::iter::once(log.clone()).chain(of_threads.take_while(|log| log.exists())) {
+        lines += &std::fs::read_to_string(&log).expect("the log of pgbench");
+        std::fs::remove_file(log).expect("the log of pgbench");
+    }
     // The third field is the time in µs, or says that the transaction has failed.
     let micros = lines
         .lines()
