@@ -101,6 +101,10 @@ fn a_server_with_other_databases_takes_that_of_a_group() {
                     client
                         .batch_execute(&sql)
                         .unwrap_or_else(|e| panic!("{sql}: {e:?}"));
+                    // The copy needs commits beside it, but not all that the machine can do.
+                    if support::scale() == 1 {
+                        std::thread::sleep(std::time::Duration::from_millis(10));
+                    }
                 }
             });
         }

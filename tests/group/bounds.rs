@@ -11,11 +11,13 @@ use support::{TIMEOUT, TestGroup, group, group_with, options};
 const TABLES: &str = "CREATE TABLE t (id int4, v text); CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other VALUES (1, 'x');
     ALTER TABLE t ALTER v SET STORAGE external;";
 
+/// Four values of 30 kB. Taken in turn, each comes again only beyond LZ4's window of 64 kB.
+const VALUES: &str =
+    "ARRAY(SELECT string_agg(md5(j::text), '') FROM generate_series(1, 4 * 940) j GROUP BY j % 4)";
+
 /// So many rows of 30 kB that compress badly.
 fn rows(count: u32) -> String {
-    format!(
-        "INSERT INTO t SELECT i, (SELECT string_agg(md5(i::text || j), '') FROM generate_series(1, 940) j) FROM generate_series(1, {count}) i"
-    )
+    format!("INSERT INTO t SELECT i, ({VALUES})[i % 4 + 1] FROM generate_series(1, {count}) i")
 }
 
 /// One row of this size.
@@ -48,6 +50,8 @@ fn the_log_is_as_long_as_it_may_be_whatever_is_in_it() {
     options.configuration +=
         "replication_log_keep_size = 64MB\nreplication_changeset_memory = 64MB\n";
     let mut group = group_with("log-size", options, TABLES);
+    let mut client = group.client(1);
+    let update = "UPDATE other SET v = v || '.'";
     // Few messages, each large.
     for _ in 0..10 {
         group.execute(1, &rows(600));
@@ -56,7 +60,7 @@ fn the_log_is_as_long_as_it_may_be_whatever_is_in_it() {
     for member in [1, 2] {
         let short = wait_for(TIMEOUT, || {
             // What is ordered moves on what can go.
-            group.execute(1, "UPDATE other SET v = v || '.'");
+            client.batch_execute(update).expect(update);
             (log_bytes(&group, member) <= (64 + 3 * 16) << 20).then_some(())
         });
         short.unwrap_or_else(|| panic!("member {member}: {} bytes", log_bytes(&group, member)));
@@ -81,7 +85,7 @@ fn the_log_is_as_long_as_it_may_be_whatever_is_in_it() {
     }
     group.execute(1, "TRUNCATE t");
     let gone = wait_for(TIMEOUT, || {
-        group.execute(1, "UPDATE other SET v = v || '.'");
+        client.batch_execute(update).expect(update);
         (begins(1) != old).then_some(())
     });
     gone.expect("the old log goes");
@@ -125,9 +129,11 @@ fn idle_transactions_leave_memory_for_others() {
         let mut client = group.client(1);
         // Each row in a subtransaction, as procedural code does it.
         client
-            .batch_execute(
-                "BEGIN; DO $$ BEGIN FOR i IN 1..300 LOOP BEGIN INSERT INTO t SELECT i, string_agg(md5(i::text || j), '') FROM generate_series(1, 940) j; EXCEPTION WHEN unique_violation THEN NULL; END; END LOOP; END $$",
-            )
+            .batch_execute(&format!(
+                "BEGIN; DO $$ DECLARE four text[] := {VALUES}; BEGIN FOR i IN 1..300 LOOP
+                 BEGIN INSERT INTO t VALUES (i, four[i % 4 + 1]);
+                 EXCEPTION WHEN unique_violation THEN NULL; END; END LOOP; END $$"
+            ))
             .expect("all of them find room");
         idle.push(client);
     }

@@ -103,6 +103,17 @@ fn work(group: &TestGroup, member: usize) {
     }
 }
 
+/// Only redo reads the pages that `wal_consistency_checking` writes, so members that never crash
+/// need not write them.
+pub fn check_redo_only_on(group: &TestGroup, member: usize) {
+    for server in group.running().filter(|server| server.number != member) {
+        server
+            .configure("wal_consistency_checking = ''\n")
+            .expect("configure");
+        group.execute(server.number, "SELECT pg_reload_conf()");
+    }
+}
+
 #[test]
 fn trees_are_sound_on_all_members_and_after_a_crash() {
     let mut options = options(3);
@@ -111,6 +122,7 @@ fn trees_are_sound_on_all_members_and_after_a_crash() {
         .configuration
         .push_str("wal_consistency_checking = 'all'\n");
     let group = group_with("btree", options, TABLES);
+    check_redo_only_on(&group, 2);
     std::thread::scope(|scope| {
         for member in 1..=3 {
             let group = &group;
@@ -221,6 +233,7 @@ fn keys_of_deleted_rows_come_again() {
     (options.configuration)
         .push_str("wal_consistency_checking = 'all'\nautovacuum = off\nwal_keep_size = 1GB\n");
     let group = group_with("btree-again", options, tables);
+    check_redo_only_on(&group, 2);
     let second = group.member(2).expect("member");
     let write = |sql: &str| {
         group.execute(1, sql);
@@ -268,10 +281,16 @@ fn old_versions_make_room_in_unique_indexes_unless_a_snapshot_shows_them() {
     let mut options = options(2);
     (options.configuration).push_str("wal_consistency_checking = 'btree'\nautovacuum = off\n");
     let group = group_with("btree-versions", options, tables);
+    check_redo_only_on(&group, 2);
     let second = group.member(2).expect("member");
-    let write = |sql: &str| {
-        group.execute(1, sql);
-        group.wait_in_step(TIMEOUT).expect("in step");
+    let mut writer = group.client(1);
+    let mut follower = group.client_with(2, "replication_consistency", "before");
+    let mut write = |sql: &str| {
+        writer.batch_execute(sql).expect(sql);
+        follower.batch_execute("SELECT").expect("in step");
+        // A row counts as dead only when the commit that deleted it is on disk.
+        let flush = "SELECT pg_logical_emit_message(false, '', '', true)";
+        follower.batch_execute(flush).expect(flush);
     };
     write("INSERT INTO t SELECT i, 0, '' FROM generate_series(1, 2000) i ORDER BY md5(i::text)");
     group.execute(2, "REINDEX INDEX t_pkey");
@@ -280,7 +299,7 @@ fn old_versions_make_room_in_unique_indexes_unless_a_snapshot_shows_them() {
         query_one(second, "app", sql).unwrap_or_else(|e| panic!("{e}"))
     };
     let at_first = pages();
-    let change = |rounds: std::ops::Range<i32>| {
+    let mut change = |rounds: std::ops::Range<i32>| {
         for round in rounds {
             let some = format!("id % 80 = {round} % 80");
             write(&match round % 2 {
@@ -289,8 +308,6 @@ fn old_versions_make_room_in_unique_indexes_unless_a_snapshot_shows_them() {
                     "WITH gone AS (DELETE FROM t WHERE {some} RETURNING *) INSERT INTO t SELECT id, n + 1, pad FROM gone"
                 ),
             });
-            // A row counts as dead only when the commit that deleted it is on disk.
-            group.execute(2, "SELECT pg_logical_emit_message(false, '', '', true)");
         }
     };
     change(0..40);

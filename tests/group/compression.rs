@@ -19,9 +19,15 @@ fn session(group: &TestGroup, member: usize, compression: &str) -> Client {
     group.client_with(member, "replication_compression", compression)
 }
 
+/// A fifth of the rows that a large transaction leaves. They are more than its 64 kB of memory.
+fn fifth() -> u32 {
+    1000 * scale().min(10)
+}
+
 /// Changes rows of one kind, beginning with a key. Of two large ones at a time one may have to
 /// begin again: their keys are those of the whole table.
 fn change(client: &mut Client, kind: &str, from: i32) {
+    let [two, four, five] = [2, 4, 5].map(|n| n * fifth());
     let sql = match kind {
         "wide" => format!(
             "INSERT INTO wide SELECT i, i, i, i, 'a' || i, 'b' || i, now(), i / 7.0, '00000000-0000-0000-0000-000000000000'
@@ -41,12 +47,12 @@ fn change(client: &mut Client, kind: &str, from: i32) {
         ),
         "large" => format!(
             "BEGIN; SET LOCAL replication_changeset_memory = '64kB';
-             INSERT INTO big SELECT i, 'row ' || i FROM generate_series({from}, {from} + 19999) i;
+             INSERT INTO big SELECT i, rpad('row ' || i, 100) FROM generate_series({from}, {from} + {two} - 1) i;
              SAVEPOINT a;
-             INSERT INTO big SELECT i, 'never' FROM generate_series({from} + 20000, {from} + 39999) i;
+             INSERT INTO big SELECT i, rpad('never', 100) FROM generate_series({from} + {two}, {from} + {four} - 1) i;
              ROLLBACK TO a;
-             INSERT INTO big SELECT i, 'row ' || i FROM generate_series({from} + 20000, {from} + 49999) i;
-             UPDATE big SET v = 'changed' WHERE id BETWEEN {from} AND {from} + 49999 AND id % 3 = 0;
+             INSERT INTO big SELECT i, rpad('row ' || i, 100) FROM generate_series({from} + {two}, {from} + {five} - 1) i;
+             UPDATE big SET v = 'changed' WHERE id BETWEEN {from} AND {from} + {five} - 1 AND id % 3 = 0;
              COMMIT"
         ),
         _ => unreachable!("{kind}"),
@@ -88,7 +94,7 @@ fn rows_of_all_kinds_are_sent_in_fewer_bytes_and_are_the_same_everywhere() {
         ("wide", 5),
         ("toasted", 2),
         ("updated", 9),
-        ("large", 8),
+        ("large", 5),
         ("random", 11),
     ] {
         let sent = |compression, from| {
@@ -107,8 +113,12 @@ fn rows_of_all_kinds_are_sent_in_fewer_bytes_and_are_the_same_everywhere() {
         group.assert_identical();
     }
     for server in group.running() {
-        group.await_value(server, "SELECT count(*) FROM big", 4 * 50_000);
-        let wrong = "SELECT count(*) FROM big WHERE v <> CASE id % 3 WHEN 0 THEN 'changed' ELSE 'row ' || id END";
+        group.await_value(
+            server,
+            "SELECT count(*) FROM big",
+            i64::from(4 * 5 * fifth()),
+        );
+        let wrong = "SELECT count(*) FROM big WHERE v <> CASE id % 3 WHEN 0 THEN 'changed' ELSE rpad('row ' || id, 100) END";
         group.await_value(server, wrong, 0);
     }
 }

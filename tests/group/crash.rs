@@ -27,6 +27,10 @@ impl Ledger {
             let server = group.member(member).expect("member");
             let Some(open) = client.as_mut() else {
                 client = server.connect(&group.database).ok();
+                // Each refusal costs the server a process.
+                if client.is_none() && scale() == 1 {
+                    std::thread::sleep(std::time::Duration::from_millis(50));
+                }
                 continue;
             };
             let id = self.next.fetch_add(1, Ordering::Relaxed);

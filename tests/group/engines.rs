@@ -10,13 +10,22 @@ use std::thread;
 use std::time::{Duration, Instant};
 use support::daemons::Daemons;
 use support::daemons::corosync::Corosync;
-use support::{Stop, TIMEOUT, TestGroup, group, group_with, options};
+use support::{Stop, TIMEOUT, TestGroup, group, group_with, options, scale};
 
 pub const TABLE: &str = "CREATE TABLE t (member int4, n int8)";
 
 /// Has a client of each member write while `work` runs. No write may fail or get lost. Returns the
 /// longest one.
 pub fn while_writing(group: &TestGroup, work: impl FnOnce()) -> Duration {
+    while_writing_with(group, Duration::ZERO, work)
+}
+
+/// A change of the engine waits for timers, so only the long tests write at full speed meanwhile.
+fn pause() -> Duration {
+    Duration::from_millis(if scale() > 1 { 0 } else { 10 })
+}
+
+fn while_writing_with(group: &TestGroup, pause: Duration, work: impl FnOnce()) -> Duration {
     let stop = AtomicBool::new(false);
     let write = |member: usize| {
         let (mut client, mut rows, mut longest) = (group.client(member), 0, Duration::ZERO);
@@ -26,6 +35,7 @@ pub fn while_writing(group: &TestGroup, work: impl FnOnce()) -> Duration {
                 .batch_execute(&format!("INSERT INTO t VALUES ({member}, {rows})"))
                 .expect("insert");
             (rows, longest) = (rows + 1, longest.max(begun.elapsed()));
+            thread::sleep(pause);
         }
         for server in group.running() {
             group.await_value(
@@ -111,11 +121,16 @@ fn ten_times_to_corosync_and_back_under_pgbench() {
             await_addresses(&group, "127.");
         }
     };
-    let longest = while_writing(&group, || {
+    let arguments: &[&str] = if scale() > 1 {
+        &["-N"]
+    } else {
+        &["-N", "-R", "30"]
+    };
+    let longest = while_writing_with(&group, pause(), || {
         thread::scope(|scope| {
             let swaps = scope.spawn(swaps);
             while !swaps.is_finished() {
-                pgbench(&group, &[1, 2, 3], 3, &["-N"]);
+                pgbench(&group, &[1, 2, 3], 3, arguments);
             }
         });
     });
@@ -132,7 +147,7 @@ fn a_group_goes_from_engine_to_engine_and_outlives_their_daemons() {
     let mut former = None;
     for engine in ["spread", "ensemble", "appia"] {
         let mut daemons = Daemons::real(engine, 3).unwrap_or_else(|| Daemons::fake(engine, 3));
-        let longest = while_writing(&group, || {
+        let longest = while_writing_with(&group, pause(), || {
             for name in ["one", "other"] {
                 swap(&group, |s| daemons.gcs(s.number, name));
                 await_addresses(&group, engine);

@@ -24,6 +24,11 @@ pub fn insert(from: u32, to: u32) -> String {
     format!("INSERT INTO big SELECT i, 'row ' || i FROM generate_series({from}, {to}) i")
 }
 
+/// Fills fragments and pages with few rows: about 350 are 64 kB, and 37 are a page.
+pub fn insert_wide(from: u32, to: u32) -> String {
+    format!("INSERT INTO big SELECT i, rpad('row ' || i, 184) FROM generate_series({from}, {to}) i")
+}
+
 /// Small transactions on a member until `stop`; counts them.
 fn load(group: &TestGroup, member: usize, stop: &AtomicBool, done: &AtomicU64) {
     let mut client = group.client(member);
@@ -205,45 +210,50 @@ fn what_does_not_commit_leaves_nothing() {
     no_room(&group);
     let mut client = large(&group, 1);
     client
-        .batch_execute(&format!("BEGIN; {}; ROLLBACK", insert(1, 30_000)))
+        .batch_execute(&format!("BEGIN; {}; ROLLBACK", insert_wide(1, 3_000)))
         .expect("rollback");
     // The same session goes on, in the same slot.
-    client.batch_execute(&insert(1, 30_000)).expect("commit");
+    client
+        .batch_execute(&insert_wide(1, 3_000))
+        .expect("commit");
 
     // A statement that is cancelled in a savepoint costs no more than that.
     client
-        .batch_execute(&format!("BEGIN; {}; SAVEPOINT a", insert(30_001, 40_000)))
+        .batch_execute(&format!(
+            "BEGIN; {}; SAVEPOINT a",
+            insert_wide(3_001, 4_000)
+        ))
         .expect("rows");
     client
         .batch_execute("SET LOCAL statement_timeout = '200ms'")
         .expect("set");
-    let slow = "INSERT INTO big SELECT i, 'late' FROM generate_series(40001, 50000) i
-                UNION ALL SELECT 50001, pg_sleep(60)::text";
+    let slow = "INSERT INTO big SELECT i, rpad('late', 184) FROM generate_series(4001, 5000) i
+                UNION ALL SELECT 5001, pg_sleep(60)::text";
     let error = client.batch_execute(slow).expect_err("a timeout");
     assert_eq!(error.code(), Some(&SqlState::QUERY_CANCELED), "{error:?}");
     client
         .batch_execute("ROLLBACK TO a; COMMIT")
         .expect("commit");
-    check(&group, 40_000);
+    check(&group, 4_000);
 
     // The worker ends in the middle.
     let mut client = large(&group, 2);
     client
-        .batch_execute(&format!("BEGIN; {}", insert(40_001, 70_000)))
+        .batch_execute(&format!("BEGIN; {}", insert_wide(4_001, 7_000)))
         .expect("rows");
     let pid: i32 = client
         .query_one("SELECT pg_backend_pid()", &[])
         .expect("pid")
         .get(0);
     group.execute(2, &format!("SELECT pg_terminate_backend({pid}, 10000)"));
-    check(&group, 40_000);
+    check(&group, 4_000);
     // Another member wins on a row of it.
     group.allow_blockers();
     let mut loser = large(&group, 2);
     loser
         .batch_execute(&format!(
             "SET replication_row_locks = commit; BEGIN; UPDATE big SET v = 'lost' WHERE id = 1; {}",
-            insert(40_001, 60_000)
+            insert_wide(4_001, 6_000)
         ))
         .expect("rows");
     group.execute(3, "UPDATE big SET v = 'won' WHERE id = 1");
@@ -251,7 +261,7 @@ fn what_does_not_commit_leaves_nothing() {
         .batch_execute("SELECT pg_sleep(5); COMMIT")
         .expect_err("it lost");
     assert!(is_serialization_failure(&error), "{error:?}");
-    check(&group, 40_000);
+    check(&group, 4_000);
 }
 
 #[test]

@@ -3,8 +3,10 @@
 use local_group::server::StopMode;
 use support::{TestGroup, group_with, options};
 
+/// `t` and its indexes are several times as large as shared buffers. A twentieth of its rows is
+/// more than the 512 changes that a helper looks at together.
 const INIT: &str = "CREATE TABLE t (id int4 PRIMARY KEY, code text UNIQUE, n int4, wide text);
-    INSERT INTO t SELECT i, md5(i::text), nullif(i % 7, 0), repeat('x', 200) FROM generate_series(1, 30000) i;
+    INSERT INTO t SELECT i, md5(i::text), nullif(i % 7, 0), repeat('x', 200) FROM generate_series(1, 12000) i;
     CREATE INDEX ON t (n DESC, code); CREATE INDEX ON t (lower(code)); CREATE INDEX ON t USING hash (code);
     ALTER TABLE t ADD late int4 DEFAULT 5; CREATE INDEX ON t (late, id);
     CREATE TABLE keyless AS SELECT id, code FROM t WHERE id < 5000; CREATE INDEX ON keyless (code);";
@@ -19,7 +21,7 @@ fn small(name: &str, init: &str) -> TestGroup {
 fn every_kind_of_change_arrives_while_pages_are_read_ahead() {
     let group = small("read-ahead", INIT);
     let statement = |n: i32| {
-        let id = n * 7919 % 30000 + 1;
+        let id = n * 7919 % 12000 + 1;
         match n % 8 {
             0 => format!("UPDATE t SET wide = 'y' WHERE id = {id}"),
             1 => format!("UPDATE t SET n = NULL, late = {n} WHERE id = {id}"),
@@ -34,7 +36,7 @@ fn every_kind_of_change_arrives_while_pages_are_read_ahead() {
             7 if n == 407 => {
                 "TRUNCATE keyless; INSERT INTO keyless SELECT id, code FROM t LIMIT 3000".into()
             }
-            _ => format!("INSERT INTO t VALUES ({}, md5('{n}x'), {n})", 30001 + n),
+            _ => format!("INSERT INTO t VALUES ({}, md5('{n}x'), {n})", 12001 + n),
         }
     };
     // With a backlog, member 3 applies many changesets together.

@@ -1,7 +1,7 @@
 //! Tables that are truncated and filled anew in one large transaction, which other members apply
 //! before it commits.
 
-use crate::large::{SCHEMA, check, insert, large};
+use crate::large::{SCHEMA, check, insert, insert_wide, large};
 use crate::streaming::{at_work, await_given_up};
 use postgres::Client;
 use postgres::error::SqlState;
@@ -158,7 +158,8 @@ fn who_writes_a_table_that_is_being_reloaded_wins() {
 #[test]
 fn a_member_may_die_while_it_reloads() {
     let group = group("reload-crash", 3, SCHEMA);
-    let mut client = reloading(&group, &reload(60_000), &[2, 3]);
+    let wide = |rows| format!("TRUNCATE big; {}", insert_wide(1, rows));
+    let mut client = reloading(&group, &wide(15_000), &[2, 3]);
     group.member(3).expect("member").kill().expect("kill");
     group.start(3);
     let waited = group
@@ -169,14 +170,14 @@ fn a_member_may_die_while_it_reloads() {
         Some(&SqlState::LOCK_NOT_AVAILABLE)
     );
     client.batch_execute("COMMIT").expect("commit");
-    check(&group, 60_000);
+    check(&group, 15_000);
 
     // The origin dies.
-    let _client = reloading(&group, &reload(30_000), &[2, 3]);
+    let _client = reloading(&group, &wide(10_000), &[2, 3]);
     group.member(1).expect("member").kill().expect("kill");
     group.start(1);
     for number in [2, 3] {
         group.await_own(group.member(number).expect("member"), TRUNCATED, 0);
     }
-    check(&group, 60_000);
+    check(&group, 15_000);
 }

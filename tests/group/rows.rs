@@ -317,8 +317,8 @@ fn what_computed_indexes_need_of_memory_is_given_back_row_by_row() {
         "expressions",
         2,
         "CREATE TABLE t (id int4 PRIMARY KEY, v text);
-         CREATE INDEX ON t (length(repeat(v, 10000)));
-         CREATE INDEX ON t (id) WHERE length(repeat(v, 10000)) > 5;",
+         CREATE INDEX ON t (octet_length(repeat(repeat(v, 100), 100)));
+         CREATE INDEX ON t (id) WHERE octet_length(repeat(repeat(v, 100), 100)) > 5;",
     );
     // 10 kB for each index and row: 400 MB in all.
     for i in 0..4 {

@@ -43,12 +43,13 @@ fn a_loop_of_100000_exception_blocks_takes_no_memory_for_what_it_rolled_back() {
         "exceptions",
         options,
         "CREATE TABLE t (id int4 PRIMARY KEY, v text); CREATE TABLE u (id int4 PRIMARY KEY, v int4 NOT NULL);
-         INSERT INTO u SELECT i, 0 FROM generate_series(1, 200000) i;",
+         INSERT INTO u SELECT i, 0 FROM generate_series(1, 100000) i;",
     );
     let mut client = group.client(1);
     let earlier = changesets(&group, 1).len();
-    // All but one are rolled back.
-    iterate(&mut client, 100_001, 200_000, "i < 200000");
+    // All but one are rolled back. With two keys each, they are more than KEYS_EXACT_MAX.
+    let first = if support::scale() > 1 { 1 } else { 60_001 };
+    iterate(&mut client, first, 100_000, "i < 100000");
     let sent = &changesets(&group, 1)[earlier..];
     assert_eq!(sent.len(), 1, "one transaction");
     assert!(sent[0].len() < 500, "{} bytes for two rows", sent[0].len());

@@ -1,6 +1,6 @@
 //! Large transactions that other members apply before they commit, and that give way meanwhile.
 
-use crate::large::{SCHEMA, check, insert, large};
+use crate::large::{SCHEMA, check, insert, insert_wide, large};
 use postgres::Client;
 use support::{TIMEOUT, TestGroup, group, group_with_local_locks, is_serialization_failure};
 
@@ -138,38 +138,40 @@ fn what_was_streamed_and_rolled_back_at_the_origin_does_not_count() {
     let group = group("streaming-back", 3, SCHEMA);
     let sql = format!(
         "{}; SAVEPOINT a; {}",
-        insert(1, 20_000),
-        insert(20_001, 60_000)
+        insert_wide(1, 4_000),
+        insert_wide(4_001, 12_000)
     );
     let mut client = begun(&group, &sql, 250);
     client.batch_execute("ROLLBACK TO a").expect("rollback");
-    client.batch_execute(&insert(60_001, 70_000)).expect("rows");
+    client
+        .batch_execute(&insert_wide(12_001, 14_000))
+        .expect("rows");
     client.batch_execute("COMMIT").expect("commit");
-    check(&group, 30_000);
+    check(&group, 6_000);
 
-    let mut client = begun(&group, &insert(100_001, 160_000), 600);
+    let mut client = begun(&group, &insert_wide(20_001, 32_000), 600);
     client.batch_execute("ROLLBACK").expect("rollback");
     for number in [2, 3] {
         await_given_up(&group, number);
     }
-    check(&group, 30_000);
+    check(&group, 6_000);
 
     // A member that dies in the middle, and is back before the end.
-    let mut client = begun(&group, &insert(100_001, 160_000), 900);
+    let mut client = begun(&group, &insert_wide(20_001, 32_000), 900);
     group.member(3).expect("member").kill().expect("kill");
     group.start(3);
     // The origin dies.
     client
-        .batch_execute(&format!("COMMIT; BEGIN; {}", insert(200_001, 250_000)))
+        .batch_execute(&format!("COMMIT; BEGIN; {}", insert_wide(40_001, 50_000)))
         .expect("commit");
-    check(&group, 90_000);
+    check(&group, 18_000);
     group.await_value(group.member(2).expect("member"), STREAMING, 1);
     group.member(1).expect("member").kill().expect("kill");
     group.start(1);
     for number in [2, 3] {
         await_given_up(&group, number);
     }
-    check(&group, 90_000);
+    check(&group, 18_000);
 }
 
 /// The transaction in which a helper applies something on `big`.
@@ -185,13 +187,13 @@ fn what_is_left_after_a_rollback_at_the_origin_is_applied_before_it_commits() {
     let group = group("streaming-anew", 3, SCHEMA);
     let sql = format!(
         "{}; SAVEPOINT a; {}",
-        insert(1, 20_000),
-        insert(20_001, 60_000)
+        insert_wide(1, 4_000),
+        insert_wide(4_001, 12_000)
     );
     let mut client = begun(&group, &sql, 250);
     let before: Vec<_> = (2..=3).map(|number| applying(&group, number)).collect();
     client
-        .batch_execute(&format!("ROLLBACK TO a; {}", insert(60_001, 70_000)))
+        .batch_execute(&format!("ROLLBACK TO a; {}", insert_wide(12_001, 14_000)))
         .expect("rollback");
     let mut anew = Vec::new();
     for (number, before) in (2..=3).zip(before) {
@@ -201,24 +203,24 @@ fn what_is_left_after_a_rollback_at_the_origin_is_applied_before_it_commits() {
         anew.push((number, begun.expect("it is begun anew")));
     }
     client.batch_execute("COMMIT").expect("commit");
-    check(&group, 30_000);
+    check(&group, 6_000);
     for (number, xid) in anew {
-        AtWork { number, xid }.await_rows(&group, 30_000);
+        AtWork { number, xid }.await_rows(&group, 6_000);
     }
 
     // Nothing follows but the COMMIT; and what was taken back had truncated.
     for undone in [
-        insert(120_001, 160_000),
-        format!("TRUNCATE big; {}", insert(1, 40_000)),
+        insert_wide(24_001, 32_000),
+        format!("TRUNCATE big; {}", insert_wide(1, 8_000)),
     ] {
         let mut client = large(&group, 1);
         client
             .batch_execute(&format!(
-                "BEGIN; {}; SAVEPOINT a; {undone}; ROLLBACK TO a; COMMIT; DELETE FROM big WHERE id > 100000",
-                insert(100_001, 120_000)
+                "BEGIN; {}; SAVEPOINT a; {undone}; ROLLBACK TO a; COMMIT; DELETE FROM big WHERE id > 20000",
+                insert_wide(20_001, 24_000)
             ))
             .expect("nobody is in its way");
-        check(&group, 30_000);
+        check(&group, 6_000);
     }
 }
 

@@ -215,12 +215,17 @@ fn what_is_published_is_on_all_members() {
         fed.publish("BEGIN; SAVEPOINT a; INSERT INTO log VALUES (-1); ROLLBACK TO a; INSERT INTO log VALUES (-2); COMMIT");
         fed.assert_equal(&all);
         // Larger than what a publisher keeps until the commit, and than what a changeset may have
-        // in one piece.
-        fed.publish("INSERT INTO log SELECT i FROM generate_series(1, 200000) i");
-        fed.publish("BEGIN; INSERT INTO log SELECT i FROM generate_series(1, 20000) i; ROLLBACK");
-        fed.publish(
-            "BEGIN; TRUNCATE keyed; INSERT INTO keyed SELECT i, repeat('y', 100) FROM generate_series(1, 20000) i; COMMIT",
-        );
+        // in one piece. Both are 64 kB here.
+        let (many, some) = (20_000 * scale(), 3_000 * scale());
+        fed.publish(&format!(
+            "INSERT INTO log SELECT i FROM generate_series(1, {many}) i"
+        ));
+        fed.publish(&format!(
+            "BEGIN; INSERT INTO log SELECT i FROM generate_series(1, {some}) i; ROLLBACK"
+        ));
+        fed.publish(&format!(
+            "BEGIN; TRUNCATE keyed; INSERT INTO keyed SELECT i, repeat('y', 100) FROM generate_series(1, {some}) i; COMMIT"
+        ));
         fed.assert_equal(&all);
         fed.runner();
     }

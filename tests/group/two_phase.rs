@@ -216,6 +216,16 @@ fn what_is_not_replicated_is_prepared_as_ever() {
     let mut other = group.client(2);
     let rows = "SELECT count(*) FROM u";
     let mut gids = group.state(1).last_committed_gid;
+    let mut finisher = group.client(1);
+    let mut watchers = [1, 2].map(|member| group.watcher(member));
+    // Returns the last GID when both members have it.
+    let mut in_step = || {
+        let sql = "SELECT last_committed_gid FROM pg_stat_get_replication_group()";
+        wait_for(TIMEOUT, || {
+            let [first, second] = watchers.each_mut().map(|watcher| value(watcher, sql));
+            (first == second).then_some(first)
+        })
+    };
     for (sql, adds) in ALLOWED {
         for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
             if level == "SERIALIZABLE" && sql.contains(" u") {
@@ -233,17 +243,16 @@ fn what_is_not_replicated_is_prepared_as_ever() {
                     &mut client,
                     "BEGIN; INSERT INTO t VALUES (11, 0); SELECT count(*) FROM t; COMMIT",
                 );
-                group.wait_in_step(TIMEOUT).expect(sql);
+                in_step().expect(sql);
                 run(
                     &mut other,
                     "TRUNCATE parts, t; INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i; SELECT lo_put(4001, 0, 'behind')",
                 );
                 // PREPARE has taken one for its group id, too.
                 gids += 4;
-                group.wait_in_step(TIMEOUT).expect(sql);
-                assert_eq!(group.state(1).last_committed_gid, gids, "{sql}");
+                assert_eq!(in_step(), Some(gids), "{sql}");
                 assert_eq!(value(&mut client, PREPARED), 1, "{sql}");
-                run(&mut group.client(1), &format!("{end} PREPARED 'x'"));
+                run(&mut finisher, &format!("{end} PREPARED 'x'"));
                 gids += 1;
                 assert_eq!(value(&mut client, PREPARED), 0, "{sql}");
                 let added = if end == "COMMIT" { *adds } else { 0 };

@@ -103,6 +103,7 @@ fn pages_are_sound_on_all_members_and_after_a_crash() {
         .configuration
         .push_str("wal_consistency_checking = 'all'\nautovacuum = off\nmax_wal_size = 4GB\n");
     let group = group_with("updates", options, TABLES);
+    crate::btree::check_redo_only_on(&group, 2);
     let member = |number| group.member(number).expect("member");
     // What is to be decoded has its records.
     run(

@@ -18,8 +18,9 @@ fn waits(group: &TestGroup, first: &str, second: &str, wanted: &str) {
 
 #[test]
 fn a_schema_change_cancels_autovacuum_unless_it_prevents_wraparound() {
+    // Each row has a page of its own, and autovacuum takes at least 100 ms for a page.
     let init = "CREATE TABLE t WITH (fillfactor = 10, autovacuum_freeze_max_age = 100000, autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1)
-        AS SELECT generate_series(1, 100000) i";
+        AS SELECT generate_series(1, 2000) i, repeat('x', 500) AS pad";
     let group = whole("waits-autovacuum", 3, "autovacuum_naptime = 1s\n", init);
     let runs = |what| {
         await_any(

@@ -94,8 +94,8 @@ fn source(group: &TestGroup) -> usize {
 fn under_load(group: &TestGroup, statements: fn(u32) -> Vec<String>, work: impl FnOnce(&dyn Fn())) {
     let (stop, ids, commits) = (AtomicBool::new(false), AtomicU32::new(0), AtomicU32::new(0));
     // Writers stay only so far ahead of the work, so that consumers can catch up.
-    const AHEAD: u32 = 300;
-    let allowed = &AtomicU32::new(AHEAD);
+    let ahead = 150 * support::scale().min(2);
+    let allowed = &AtomicU32::new(ahead);
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
         for server in &group.servers {
@@ -121,7 +121,7 @@ fn under_load(group: &TestGroup, statements: fn(u32) -> Vec<String>, work: impl 
         }
         work(&|| {
             let wanted = commits.load(SeqCst) + 100;
-            allowed.store(wanted + AHEAD, SeqCst);
+            allowed.store(wanted + ahead, SeqCst);
             wait_for(TIMEOUT, || (commits.load(SeqCst) >= wanted).then_some(())).expect("commits");
         });
     });
