@@ -66,12 +66,14 @@ const DATABASE: &str = "SELECT datdba::regrole::text, datconnlimit, datallowconn
 pub(super) struct Catalog {
     pub name: String,
     rows: String,
+    /// The same without those of [`TEMPORARY`] objects.
+    shared_rows: String,
 }
 
 impl Catalog {
     /// Text after FROM.
     pub fn source(&self) -> String {
-        format!("(WITH {TEMPORARY} {})", self.rows)
+        format!("(WITH {TEMPORARY} {})", self.shared_rows)
     }
 }
 
@@ -97,14 +99,20 @@ pub(super) fn differing(members: &[usize], snapshots: &mut [Connection]) -> Resu
 fn list(snapshot: &mut Connection) -> std::result::Result<Vec<Catalog>, Error> {
     let catalog = |row: &Row| {
         let (name, columns, objects) = (row.text(0).to_owned(), row.text(1), row.text(2));
-        let rows = format!(
-            "SELECT {columns} FROM {name}, temporary WHERE cardinality(oids) = 0 OR NOT ARRAY[{objects}]::int8[] && oids"
+        let rows = format!("SELECT {columns} FROM {name}");
+        let shared_rows = format!(
+            "{rows}, temporary WHERE cardinality(oids) = 0 OR NOT ARRAY[{objects}]::int8[] && oids"
         );
-        Catalog { name, rows }
+        Catalog {
+            name,
+            rows,
+            shared_rows,
+        }
     };
     let database = Catalog {
         name: "pg_database".into(),
         rows: DATABASE.into(),
+        shared_rows: DATABASE.into(),
     };
     let rows = snapshot.query(CATALOGS)?;
     Ok(rows.iter().map(catalog).chain([database]).collect())
@@ -113,11 +121,14 @@ fn list(snapshot: &mut Connection) -> std::result::Result<Vec<Catalog>, Error> {
 /// Returns a column with a digest for each catalog. The hash of a record is linear in those of its
 /// columns, so it is hashed again. Otherwise two rows could swap a value unnoticed.
 fn digest(snapshot: &mut Connection, catalogs: &[Catalog]) -> std::result::Result<Row, Error> {
+    // Planning the joins takes about as long as reading the catalogs.
+    let any = format!("WITH {TEMPORARY} SELECT EXISTS (TABLE schema) OR EXISTS (TABLE relation)");
+    let has_temporary = snapshot.query_one(&any)?.is_true(0);
     let digests: Vec<String> = (catalogs.iter())
         .map(|c| {
             format!(
                 "(SELECT format('%s rows %s', count(*), sum(hashint8extended(hash_record_extended(c, 0), 0))) FROM ({}) c)",
-                c.rows
+if has_temporary { &c.shared_rows } else { &c.rows }
             )
         })
         .collect();

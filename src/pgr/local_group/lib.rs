@@ -12,6 +12,7 @@ pub mod libpq;
 pub mod network;
 mod owner;
 pub mod report;
+mod row_merge;
 pub mod scope;
 pub mod server;
 pub mod status;

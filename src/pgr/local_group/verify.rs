@@ -2,17 +2,15 @@
 //! values of sequences; and what indexes find. Then checks the storage of each.
 
 use super::group::quote;
-use super::libpq::{self, Connection};
+use super::libpq::{self, Connection, Row};
 use super::owner::{NEEDS_SUPERUSER, RIGHTS, Rights};
 use super::report::Report;
+use super::row_merge::Merge;
 use super::server::{Server, pause_briefly};
 use super::{LocalGroup, LocalGroupError, Result, catalogs, indexes, scope, storage};
 use pgr_core::row::text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-
-/// Most differing rows that are reported for one table.
-const DIFFERENCES_SHOWN: usize = 10;
 
 /// Settings for long reads, whatever a member has configured. Functions of indexes may read the
 /// last ones.
@@ -346,21 +344,20 @@ fn compare(members: &[usize], snapshots: &mut [Connection], gid: i64) -> Result<
     };
     let mut lists = Vec::new();
     for (snapshot, member) in snapshots.iter_mut().zip(members) {
-        lists
-            .push(tables(snapshot).map_err(|e| LocalGroupError::of(*member, "listing tables", e))?);
+        let list = list_tables(snapshot);
+        lists.push(list.map_err(|e| LocalGroupError::of(*member, "listing tables", e))?);
     }
     for (list, member) in lists.iter().zip(members).skip(1) {
-        let names = |l: &[Table]| l.iter().map(|t| t.name.clone()).collect::<Vec<_>>();
-        if names(list) != names(&lists[0]) {
+        if !list.iter().map(name_of).eq(lists[0].iter().map(name_of)) {
             report.differences.push(format!(
                 "member {member} has other tables than member {}",
                 members[0]
             ));
         }
     }
-    let catalogs = catalogs::differing(members, snapshots)?;
-    let (first, others) = snapshots.split_first_mut().expect("there is a member");
-    for catalog in catalogs {
+    let tables = describe(&mut snapshots[0], &lists[0])
+        .map_err(|e| LocalGroupError::of(members[0], "listing tables", e))?;
+    for catalog in catalogs::differing(members, snapshots)? {
         let table = Table {
             source: catalog.source(),
             name: catalog.name,
@@ -368,14 +365,9 @@ fn compare(members: &[usize], snapshots: &mut [Connection], gid: i64) -> Result<
             key: None,
             rights: Rights::Own,
         };
-        for (other, member) in others.iter_mut().zip(&members[1..]) {
-            let numbers = (members[0], *member);
-            compare_table(first, other, &table, numbers, &mut report.differences).map_err(|e| {
-                LocalGroupError::of(*member, format!("comparing {}", table.name), e)
-            })?;
-        }
+        compare_table(members, snapshots, &table, &mut report.differences)?;
     }
-    for table in &lists[0] {
+    for table in &tables {
         if table.rights == Rights::None {
             report
                 .unchecked
@@ -383,30 +375,18 @@ fn compare(members: &[usize], snapshots: &mut [Connection], gid: i64) -> Result<
             continue;
         }
         report.tables += 1;
-        if others.is_empty() {
-            report.rows +=
-                count(first, table).map_err(|e| LocalGroupError::of(members[0], "counting", e))?;
-        }
-        for (i, (other, member)) in others.iter_mut().zip(&members[1..]).enumerate() {
-            let rows = compare_table(
-                first,
-                other,
-                table,
-                (members[0], *member),
-                &mut report.differences,
-            )
-            .map_err(|e| {
-                LocalGroupError::of(*member, format!("comparing table {}", table.name), e)
-            })?;
-            if i == 0 {
-                report.rows += rows;
+        report.rows += match snapshots {
+            [only] => {
+                count(only, table).map_err(|e| LocalGroupError::of(members[0], "counting", e))?
             }
-        }
+            _ => compare_table(members, snapshots, table, &mut report.differences)?,
+        };
     }
     Ok(report)
 }
 
-fn tables(snapshot: &mut Connection) -> libpq::Result<Vec<Table>> {
+/// A row for each replicated table: its schema, name, primary key, OID and [`RIGHTS`].
+fn list_tables(snapshot: &mut Connection) -> libpq::Result<Vec<Row>> {
     let sql = format!(
         "SELECT n.nspname, t.relname, \
                (SELECT string_agg('t.' || quote_ident(a.attname), ', ' ORDER BY k.ord) \
@@ -416,7 +396,15 @@ fn tables(snapshot: &mut Connection) -> libpq::Result<Vec<Table>> {
                WHERE t.relkind IN ('r', 'm') AND t.relpersistence = 'p' AND t.relispopulated \
                  AND n.nspname NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"
     );
-    let rows = snapshot.query(&sql)?;
+    snapshot.query(&sql)
+}
+
+fn name_of(table: &Row) -> String {
+    format!("{}.{}", quote(table.text(0)), quote(table.text(1)))
+}
+
+/// Finds out how to print the tables of [`list_tables`], and adds those of large objects.
+fn describe(snapshot: &mut Connection, rows: &[Row]) -> libpq::Result<Vec<Table>> {
     let large_objects = LARGE_OBJECTS.map(|(name, source, key)| Table {
         name: name.into(),
         source: source.into(),
@@ -430,7 +418,7 @@ fn tables(snapshot: &mut Connection) -> libpq::Result<Vec<Table>> {
     };
     let mut tables = Vec::new();
     for row in rows {
-        let name = format!("{}.{}", quote(row.text(0)), quote(row.text(1)));
+        let name = name_of(row);
         let columns = text::columns::<libpq::Error>(row.number(3).unwrap_or_default(), &mut query)?;
         // The key only labels a row in the report. It must not bring names of objects back.
         let key = row.get(2).filter(|_| !columns.has_oids);
@@ -453,69 +441,45 @@ fn count(snapshot: &mut Connection, table: &Table) -> libpq::Result<u64> {
     Ok(row.number(0).unwrap_or_default())
 }
 
-/// Reads both tables in the same order, as lines `key <tab> row`, and merges them. Returns the
-/// number of rows on the first member.
+/// Reads a table on all members at once, in the same order. Returns the number of rows on the
+/// first member.
 fn compare_table(
-    first: &mut Connection,
-    other: &mut Connection,
+    members: &[usize],
+    snapshots: &mut [Connection],
     table: &Table,
-    numbers: (usize, usize),
     differences: &mut Vec<String>,
-) -> libpq::Result<u64> {
-    let rows = table.open(first).and(table.open(other))?;
-    let sql = format!(
-        "COPY (SELECT k COLLATE \"C\", r COLLATE \"C\" FROM ({rows}) t(k, r) ORDER BY 1, 2) TO STDOUT"
-    );
-    let (mut left, mut right) = (first.copy_out(&sql)?, other.copy_out(&sql)?);
-    let next = |side: &mut libpq::CopyOut<'_>| side.next().transpose();
-    let (mut a, mut b) = (next(&mut left)?, next(&mut right)?);
-    let (mut rows, mut found) = (0, 0usize);
-    loop {
-        use std::cmp::Ordering;
-        let order = match (&a, &b) {
-            (None, None) => break,
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (Some(x), Some(y)) => x.cmp(y),
-        };
-        if order != Ordering::Equal {
-            found += 1;
-            let (line, holder) = if order == Ordering::Less {
-                (&a, numbers.0)
-            } else {
-                (&b, numbers.1)
-            };
-            if found <= DIFFERENCES_SHOWN {
-                let line = String::from_utf8_lossy(line.as_deref().unwrap_or_default());
-                let (key, row) = line.split_once('\t').unwrap_or_default();
-                let key = if key.is_empty() {
-                    String::new()
-                } else {
-                    format!(" key {key}")
-                };
-                differences.push(format!(
-                    "table {}{key}: only member {holder} of members {} and {} has {row}",
-                    table.name, numbers.0, numbers.1
-                ));
-            }
+) -> Result<u64> {
+    let failed = |member: usize| {
+        move |e: libpq::Error| {
+            LocalGroupError::of(member, format!("comparing table {}", table.name), e)
         }
-        if order != Ordering::Greater {
-            rows += 1;
-            a = next(&mut left)?;
-        }
-        if order != Ordering::Less {
-            b = next(&mut right)?;
-        }
+    };
+    let mut readers = Vec::new();
+    for (snapshot, &member) in snapshots.iter_mut().zip(members) {
+        let rows = table.open(snapshot).map_err(failed(member))?;
+        let sql = format!(
+            "COPY (SELECT k COLLATE \"C\", r COLLATE \"C\" FROM ({rows}) t(k, r) ORDER BY 1, 2) TO STDOUT"
+        );
+        let lines = snapshot.copy_out(&sql).map_err(failed(member))?;
+        readers.push(lines.map(move |line| line.map_err(failed(member))));
     }
-    table.close(first).and(table.close(other))?;
-    if found > DIFFERENCES_SHOWN {
-        differences.push(format!(
-            "table {}: {} more differences between members {} and {}",
-            table.name,
-            found - DIFFERENCES_SHOWN,
-            numbers.0,
-            numbers.1
-        ));
+    let first = readers.remove(0);
+    let mut merges: Vec<_> = (readers.into_iter().zip(&members[1..]))
+        .map(|(lines, member)| Merge::new(&table.name, (members[0], *member), lines))
+        .collect();
+    let mut rows = 0;
+    for line in first {
+        let line = line?;
+        rows += 1;
+        merges
+            .iter_mut()
+            .try_for_each(|merge| merge.expect(&line))?;
+    }
+    for merge in merges {
+        differences.extend(merge.finish()?);
+    }
+    for (snapshot, &member) in snapshots.iter_mut().zip(members) {
+        table.close(snapshot).map_err(failed(member))?;
     }
     Ok(rows)
 }
