@@ -2,7 +2,7 @@
 
 use crate::cases::SCHEMA;
 use crate::servers::{SLOW, plain, standby_of};
-use local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_closely};
 use local_group::{Account, LocalGroup, Server, UpOptions};
 use std::path::PathBuf;
 
@@ -56,7 +56,7 @@ impl Subject {
         } else {
             origin
         };
-        wait_for(SLOW, || {
+        wait_closely(SLOW, || {
             let row = asked.query_one(&question, &[]).expect("position");
             row.get::<_, Option<bool>>(0).unwrap_or(false).then_some(())
         })

@@ -1,7 +1,7 @@
 //! What replication adds to the instructions of a session: of a TPC-B-like transaction of pgbench
 //! in a group of one, the part that is spent in calls into the library, counted by callgrind.
 
-use local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_closely};
 use local_group::{LocalGroup, Server, UpOptions};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -77,7 +77,7 @@ fn sessions(server: &Server) -> Vec<Profile> {
         .stderr(Stdio::null())
         .spawn()
         .expect("valgrind");
-    wait_for(TIMEOUT, || {
+    wait_closely(TIMEOUT, || {
         let mut client = server.connect("app").ok()?;
         let sql = "SELECT state FROM pg_stat_replication_group";
         let state: String = client.query_one(sql, &[]).ok()?.get(0);

@@ -3,7 +3,7 @@
 use crate::servers::SLOW;
 use crate::setups::Setups;
 use local_group::Server;
-use local_group::server::wait_for;
+use local_group::server::wait_closely;
 use postgres::Client;
 use postgres::error::SqlState;
 use std::fmt::Write as _;
@@ -101,7 +101,7 @@ fn await_changes(writers: &[(&Server, usize, Writer)], count: u64) {
     let wanted: Vec<u64> = writers.iter().map(|(_, _, w)| made(w) + count).collect();
     for ((_, _, writer), wanted) in writers.iter().zip(wanted) {
         let is_there = || (made(writer) >= wanted).then_some(());
-        wait_for(SLOW, is_there).expect("writers go on");
+        wait_closely(SLOW, is_there).expect("writers go on");
     }
 }
 

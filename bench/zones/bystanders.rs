@@ -3,7 +3,7 @@
 use crate::hosts::{Hosts, catch_up, done, number, set, sql};
 use crate::probe::{Probes, READ, WRITE};
 use crate::settings::setting;
-use local_group::server::{Server, wait_for};
+use local_group::server::{Server, wait_closely};
 use postgres::error::SqlState;
 use std::time::{Duration, Instant};
 
@@ -79,7 +79,7 @@ fn await_any(server: &Server, rows: &str, is_over: impl Fn() -> bool) {
         done(server.connect("app")),
         format!("SELECT count(*) FROM {rows}"),
     );
-    wait_for(TIMEOUT, || {
+    wait_closely(TIMEOUT, || {
         (is_over() || number(&mut client, &count) > 0).then_some(())
     })
     .expect(rows);

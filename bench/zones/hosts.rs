@@ -5,7 +5,7 @@ use crate::disk::Disk;
 use crate::memory::MemoryLimit;
 use crate::servers::{SLOW, plain, standby_of};
 use crate::wire::{self, FAR, NEAR};
-use local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_closely};
 use local_group::{Account, Server, status};
 use postgres::Client;
 use std::collections::BTreeSet;
@@ -163,7 +163,7 @@ impl Hosts {
             "SELECT count(*) FROM pg_stat_replication WHERE client_addr = '{FAR}' AND sync_state = 'quorum'"
         );
         let mut client = done(primary.connect("app"));
-        wait_for(SLOW, || (number(&mut client, &streams) == 2).then_some(()))
+        wait_closely(SLOW, || (number(&mut client, &streams) == 2).then_some(()))
             .expect("both standbys stream");
     }
 
@@ -226,7 +226,7 @@ impl Hosts {
         let mut client = done(self.members[0].connect("app"));
         let leader =
             "SELECT coalesce(min(member_id), 0) FROM pg_stat_replication_health WHERE is_leader";
-        let place = wait_for(SLOW, || {
+        let place = wait_closely(SLOW, || {
             usize::try_from(number(&mut client, leader) - 1).ok()
         });
         place.expect("a leader")
@@ -305,7 +305,7 @@ pub fn catch_up(servers: &[Server], writer: &Server) -> Duration {
     let mark = first.query_one("UPDATE mark SET n = n + 1 RETURNING n", &[]);
     let (mark, begun): (i64, _) = (mark.expect("a mark").get(0), Instant::now());
     for client in &mut clients {
-        let shown = wait_for(SLOW, || {
+        let shown = wait_closely(SLOW, || {
             (number(client, "SELECT n FROM mark") == mark).then_some(())
         });
         shown.expect("all servers catch up");

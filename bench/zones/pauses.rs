@@ -4,7 +4,7 @@ use crate::hosts::{Hosts, done, number, set, sql};
 use crate::probe::{ADVISORY, Probes, READ, WRITE};
 use crate::settings::setting;
 use crate::wire::Wire;
-use local_group::server::{Server, wait_for};
+use local_group::server::{Server, wait_closely};
 use local_group::status;
 use pgr_core::limits::{ADVISORY_LEASE, outlasting};
 use std::collections::BTreeSet;
@@ -48,7 +48,7 @@ pub fn run(hosts: &Hosts, wire: &Wire) -> String {
 }
 
 fn await_state(server: &Server, wanted: &str, timeout: Duration) -> Option<()> {
-    wait_for(timeout, || {
+    wait_closely(timeout, || {
         status::group_state(server)
             .is_ok_and(|group| group.state == wanted)
             .then_some(())

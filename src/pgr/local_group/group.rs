@@ -1,6 +1,6 @@
 //! A group of servers in one folder: how it is created, grows and ends.
 
-use super::server::{StopMode, wait_for};
+use super::server::{StopMode, wait_closely};
 use super::{Account, LocalGroupError, Result, Server, db_error, status};
 use pgr_core::datadir::auto_conf;
 use std::fmt::Write as _;
@@ -506,7 +506,7 @@ impl LocalGroup {
             target = target.max(one.state()?.last_committed_gid);
         }
         for (server, one) in servers.into_iter().zip(&mut asked) {
-            wait_for(timeout, || {
+            wait_closely(timeout, || {
                 one.state().ok().filter(|g| g.last_committed_gid >= target)
             })
             .ok_or_else(|| {

@@ -399,21 +399,38 @@ fn stat(pid: i32, field: usize) -> Option<String> {
     fields.nth(field).map(str::to_owned)
 }
 
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(120);
+
 /// Sleeps between two checks of a condition that wakes nobody.
 pub(crate) fn pause_briefly() {
-    std::thread::sleep(Duration::from_millis(20));
+    std::thread::sleep(PAUSE_MIN);
 }
 
-/// Polls until `condition` returns a value. `None` if the time is over.
-pub fn wait_for<T>(timeout: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + timeout;
+/// Polls until `condition` returns a value. `None` if the time is over. The pauses grow, because a
+/// check often costs a server a new process.
+pub fn wait_for<T>(timeout: Duration, condition: impl FnMut() -> Option<T>) -> Option<T> {
+    poll(timeout, PAUSE_MAX, condition)
+}
+
+/// Like [`wait_for`] with short pauses throughout, for a caller that measures the time.
+pub fn wait_closely<T>(timeout: Duration, condition: impl FnMut() -> Option<T>) -> Option<T> {
+    poll(timeout, PAUSE_MIN, condition)
+}
+
+fn poll<T>(
+    timeout: Duration,
+    pause_max: Duration,
+    mut condition: impl FnMut() -> Option<T>,
+) -> Option<T> {
+    let begun = Instant::now();
     loop {
         if let Some(value) = condition() {
             return Some(value);
         }
-        if Instant::now() > deadline {
+        if begun.elapsed() > timeout {
             return None;
         }
-        pause_briefly();
+        std::thread::sleep((begun.elapsed() / 10).clamp(PAUSE_MIN, pause_max));
     }
 }
