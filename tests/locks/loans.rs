@@ -115,6 +115,28 @@ fn a_loan_ends_when_its_session_is_done_or_has_many_keys() {
 }
 
 #[test]
+fn a_session_that_has_been_idle_for_long_keeps_no_loan_of_another() {
+    Group::run("idle borrower", |group| {
+        let around = Surroundings {
+            is_open: true,
+            ..Surroundings::default()
+        };
+        let neighbour = (BORROWER.0, 1);
+        group.borrow();
+        for (id, is_kept) in [(10, true), (20, false)] {
+            for at in (0..3).cycle().take(3 * 6) {
+                group.turn(at, |manager| manager.tick(around.clone()));
+                group.settle();
+            }
+            group.want_loan(neighbour, TABLE);
+            assert!(group.acquire(neighbour, &[row(id)]) && group.takes(neighbour, row(id + 1)));
+            group.tell(neighbour, Question::Return {});
+            assert_eq!(group.takes(neighbour, row(id + 2)), is_kept);
+        }
+    });
+}
+
+#[test]
 fn nothing_is_lent_against_a_whole_table_nor_at_once_against_many_keys() {
     Group::run("no loan", |group| {
         let in_second = |id| Lock::new(SECOND_TABLE, id, Mode::Write);

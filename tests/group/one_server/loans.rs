@@ -143,6 +143,33 @@ fn a_borrower_that_is_idle_in_its_transaction_holds_only_its_rows() {
 }
 
 #[test]
+fn a_prepared_borrower_holds_only_its_rows() {
+    let mut options = support::options(3);
+    options.configuration += "max_prepared_transactions = 1\n";
+    let group = support::group_with("loans-prepared", options, TABLES);
+    group.keep_locks_on(1);
+    let mut borrower = session(&group, AWAY, "BEGIN");
+    for id in 1..=40 {
+        run(
+            &mut borrower,
+            &format!("UPDATE users SET n = 1 WHERE id = {id}"),
+        );
+    }
+    assert!(trips(&mut borrower) < 30);
+    run(&mut borrower, "PREPARE TRANSACTION 'loan'");
+    let free = "SELECT min(id) FROM (SELECT id FROM users WHERE id < 50 FOR UPDATE SKIP LOCKED) u";
+    for member in 1..=3 {
+        assert_eq!(text(&mut group.client(member), free), "41");
+    }
+    let update = "UPDATE users SET n = n + 1 WHERE id = 40";
+    let waiting = Waiting::begin(&group, group.client(3), update);
+    group.execute(1, "COMMIT PREPARED 'loan'");
+    waiting.ends_with("00000");
+    assert_eq!(text(&mut borrower, "SELECT sum(n) FROM users"), "41");
+    group.assert_identical();
+}
+
+#[test]
 fn a_borrower_guesses_the_rows_that_the_planner_did_not_expect() {
     support::share_group();
     let group = with_home("loans-unexpected", TABLES);
