@@ -2,13 +2,13 @@
 # What the Debian package needs and has, and the server that its service starts.
 . "$(dirname "$0")/lib/tap.sh"
 tree=$work/tree
-packed() { DIST=$work "$top/scripts/package" deb check >"$work/log" 2>&1 && dpkg-deb -x "$work"/*.deb "$tree"; }
+packed() { debian_package >"$work/log" 2>&1 && dpkg-deb -x "$packages"/*.deb "$tree"; }
 check "there is a package" packed
 [ "$failures" -eq 0 ] || exit
 
 names() { # field, packages…
 	local package
-	dpkg-deb -f "$work"/*.deb "$1" >"$work/log"
+	dpkg-deb -f "$packages"/*.deb "$1" >"$work/log"
 	for package in "${@:2}"; do grep -qE "(^|, )$package" "$work/log" || return 1; done
 }
 lacks() { ! names "$@"; }

@@ -17,7 +17,11 @@ client=
 # Puts programs where the machines find them. The last line names their folder.
 unpack() { # install, tar or deb
 	mkdir "$homes/$1"
-	DIST=$homes/dist DESTDIR=$homes/$1 PREFIX=/opt "$top/scripts/package" "$1" check || return 1
+	if [ "$1" = deb ]; then
+		debian_package
+	else
+		DIST=$homes/dist DESTDIR=$homes/$1 PREFIX=/opt "$top/scripts/package" "$1" check
+	fi || return 1
 	case $1 in
 	install) echo "$homes/install/opt/bin" ;;
 	tar)
@@ -25,7 +29,7 @@ unpack() { # install, tar or deb
 		echo "$homes/tar/bin"
 		;;
 	deb)
-		dpkg-deb -x "$homes"/dist/*.deb "$homes/deb"
+		dpkg-deb -x "$packages"/*.deb "$homes/deb"
 		echo "$homes"/deb/usr/lib/postgres-r/*/bin
 		;;
 	esac

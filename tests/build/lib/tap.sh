@@ -40,10 +40,10 @@ logged() { "$@" >>"$work/log" 2>&1; }
 
 # Waits for a condition, on however slow a machine.
 at_last() { # command…
-	local end=$((SECONDS + 180))
+	local end=$((SECONDS + 180)) tries=0
 	until "$@"; do
 		[ $SECONDS -lt $end ] || { echo "in vain: $*" >>"$work/log" && return 1; }
-		sleep 0.1
+		sleep "0.$((++tries < 10 ? 1 : 3))"
 	done
 }
 
@@ -86,6 +86,10 @@ refused() { # expression, command…
 	fi
 	grep -qE -- "$expression" "$work/log"
 }
+
+# Makes the Debian package in $packages, once for all tests of a run.
+packages=${PGR_TEST_PACKAGES:-$work/packages}
+debian_package() { compgen -G "$packages/*.deb" >/dev/null || DIST=$packages "$top/scripts/package" deb check; }
 
 # A copy of what the scripts need, to be changed.
 checkout() { # folder
