@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb image help demo test test-more test-slow test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb image help demo test test-more test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -20,9 +20,6 @@ test: pg-check ## a test of each mechanism: units, simulation, real groups, the 
 
 test-more: pg-check ## the other tests: the rest of the groups, PostgreSQL's suites, other software, upgrades
 	scripts/test --more
-
-test-slow: pg-check ## the slowest tests of groups, for which CI has no time
-	scripts/test --slow
 
 test-quick: pg-check ## unit tests, and a choice of those with real groups
 	scripts/test --quick
