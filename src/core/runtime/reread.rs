@@ -3,7 +3,7 @@
 
 use crate::gcs::egcs::disk::FileDisk;
 use crate::gcs::egcs::log::{EntryKind, Record};
-use crate::gcs::egcs::reader::DiskReader;
+use crate::gcs::egcs::reader::{DiskReader, RecordPosition};
 use crate::gcs::egcs::segment::Header;
 use crate::gcs::egcs::wire::decode_batch;
 use crate::ids::{GroupId, MemberId, MessageId};
@@ -12,12 +12,20 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+/// The position of a smaller record is not remembered. Those are many, and are read in their order.
+const REMEMBERED_BYTES_MIN: u64 = 4 << 10;
+/// With more positions than this, all are forgotten. They cover at least 16 segments.
+const POSITIONS_MAX: usize = 1 << 16;
+
 /// Reads whole segments and keeps the last one, because the requested messages are usually close
 /// together.
 pub struct Reread {
     reader: DiskReader<FileDisk>,
     /// Batches of the last segment, by log index.
     last: BTreeMap<u64, Bytes>,
+    /// Large batches of the segments that were read, by log index. Helpers take turns to ask for
+    /// fragments of several transactions, and each fragment would otherwise cost a whole segment.
+    positions: BTreeMap<u64, RecordPosition>,
 }
 
 impl Reread {
@@ -26,6 +34,7 @@ impl Reread {
         Reread {
             reader: DiskReader::new(FileDisk::open(dir), group, member),
             last: BTreeMap::new(),
+            positions: BTreeMap::new(),
         }
     }
 
@@ -35,10 +44,10 @@ impl Reread {
     /// # Errors
     /// If the payload can't be read, or the log no longer contains it.
     pub fn read(&mut self, index: u64, id: MessageId) -> io::Result<Bytes> {
-        // The cached segment may have an outdated version of the entry. That is harmless: either it
-        // lacks the message, or the message is the same.
-        if let Some(data) = self.last.get(&index)
-            && let Some(payload) = find(data, id)?
+        // This may be an outdated version of the entry. That is harmless: either it lacks the
+        // message, or the message is the same.
+        if let Some(data) = self.known(index)
+            && let Some(payload) = find(&data, id)?
         {
             return Ok(payload);
         }
@@ -48,6 +57,17 @@ impl Reread {
                 "entry {index} of the group log has no message {id}"
             ))
         })
+    }
+
+    /// A batch that an earlier scan has found.
+    fn known(&self, index: u64) -> Option<Bytes> {
+        if let Some(data) = self.last.get(&index) {
+            return Some(data.clone());
+        }
+        match self.reader.record(*self.positions.get(&index)?)? {
+            Record::Entry(entry) => Some(entry.data),
+            _ => None,
+        }
     }
 
     fn entry(&mut self, index: u64) -> io::Result<Bytes> {
@@ -63,13 +83,24 @@ impl Reread {
         Err(io::Error::new(io::ErrorKind::NotFound, what))
     }
 
-    fn batches(&self, header: &Header) -> io::Result<BTreeMap<u64, Bytes>> {
+    fn batches(&mut self, header: &Header) -> io::Result<BTreeMap<u64, Bytes>> {
+        if self.positions.len() > POSITIONS_MAX {
+            self.positions.clear();
+        }
         let mut batches = BTreeMap::new();
         for found in self.reader.scan(header)? {
             if let Record::Entry(e) = found.record {
                 batches.split_off(&e.index);
                 if e.kind == EntryKind::Batch {
                     batches.insert(e.index, e.data);
+                    if found.len >= REMEMBERED_BYTES_MIN {
+                        let position = RecordPosition {
+                            segment: header.segment,
+                            offset: found.offset,
+                            len: found.len,
+                        };
+                        self.positions.insert(e.index, position);
+                    }
                 }
             }
         }

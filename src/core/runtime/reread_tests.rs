@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::gcs::Chunks;
+use crate::gcs::egcs::disk::Disk;
 use crate::gcs::egcs::log::{Checkpoint, Entry};
 use crate::gcs::egcs::recover;
+use crate::gcs::egcs::segment::file_name;
 use crate::gcs::egcs::wire::encode_batch;
 use crate::gcs::egcs::writer::Writer;
 use crate::ids::{Gid, Incarnation};
@@ -21,7 +23,11 @@ fn message(number: u64) -> MessageId {
 
 /// Creates an entry with one message, whose payload is its number.
 fn entry(index: u64, term: u64, number: u64) -> Record {
-    let payload = Bytes::from(vec![number as u8]);
+    entry_of(1, index, term, number)
+}
+
+fn entry_of(bytes: usize, index: u64, term: u64, number: u64) -> Record {
+    let payload = Bytes::from(vec![number as u8; bytes]);
     Record::Entry(Entry {
         index,
         term,
@@ -37,6 +43,18 @@ struct Log {
 }
 
 impl Log {
+    fn create(dir: &Path) -> Log {
+        let disk = FileDisk::create_dir(dir).unwrap();
+        let birth = Checkpoint::birth(ME, "127.0.0.1:1", Gid(0), Bytes::new());
+        recover::create(&disk, GROUP, ME, birth).unwrap();
+        let (_, writer) = recover::recover(&disk, GROUP, ME).unwrap();
+        Log {
+            disk,
+            writer,
+            ticket: 0,
+        }
+    }
+
     fn append(&mut self, records: &[Record]) {
         let mut steps = Vec::new();
         self.ticket += 1;
@@ -49,15 +67,7 @@ impl Log {
 #[test]
 fn entries_superseded_in_the_segment_that_is_remembered_are_read_anew() {
     let dir = std::env::temp_dir().join(format!("pgr-reread-{}", std::process::id()));
-    let disk = FileDisk::create_dir(&dir).unwrap();
-    let birth = Checkpoint::birth(ME, "127.0.0.1:1", Gid(0), Bytes::new());
-    recover::create(&disk, GROUP, ME, birth).unwrap();
-    let (_, writer) = recover::recover(&disk, GROUP, ME).unwrap();
-    let mut log = Log {
-        disk,
-        writer,
-        ticket: 0,
-    };
+    let mut log = Log::create(&dir);
     log.append(&[entry(2, 1, 1), entry(3, 1, 2), entry(4, 1, 3)]);
     let mut reread = Reread::new(&dir, GROUP, ME);
     assert_eq!(reread.read(2, message(1)).unwrap()[..], [1]);
@@ -68,5 +78,25 @@ fn entries_superseded_in_the_segment_that_is_remembered_are_read_anew() {
     assert_eq!(reread.read(5, message(3)).unwrap()[..], [3]);
     assert!(reread.read(5, message(9)).is_err());
     assert!(reread.read(6, message(3)).is_err());
+    std::fs::remove_dir_all(&dir).unwrap();
+}
+
+#[test]
+fn fragments_of_two_transactions_cost_one_scan_of_each_segment() {
+    const BYTES: usize = 1 << 20;
+    let dir = std::env::temp_dir().join(format!("pgr-reread-turns-{}", std::process::id()));
+    let mut log = Log::create(&dir);
+    (2..30).for_each(|n| log.append(&[entry_of(BYTES, n, 1, n)]));
+    let mut reread = Reread::new(&dir, GROUP, ME);
+    for n in [2, 20, 3, 21, 4, 22] {
+        assert!(reread.read(n, message(n)).unwrap() == vec![n as u8; BYTES]);
+        // Another scan would end at this damage.
+        let at = reread.positions[&n];
+        log.disk
+            .write_at(&file_name(at.segment), at.offset + at.len / 2, &[0])
+            .unwrap();
+    }
+    assert_ne!(reread.positions[&4].segment, reread.positions[&22].segment);
+    assert!(reread.read(4, message(4)).is_err());
     std::fs::remove_dir_all(&dir).unwrap();
 }

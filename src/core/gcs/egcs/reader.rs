@@ -3,7 +3,7 @@
 use super::disk::Disk;
 use super::log::{Checkpoint, Entry, Record};
 use super::recover::CheckpointMark;
-use super::segment::{self, HEADER_BYTES, Header, Scan};
+use super::segment::{self, HEADER_BYTES, Header, Salt, Scan};
 use crate::ids::{GroupId, MemberId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,6 +11,17 @@ use std::io;
 
 /// Entries that are returned at once. The caller drops them at each append, and asks again.
 const RUN_ENTRIES_MAX: usize = 4096;
+
+/// Where a scan has found a record.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordPosition {
+    /// Number of its segment.
+    pub segment: u64,
+    /// Offset in the segment.
+    pub offset: u64,
+    /// Size in the segment.
+    pub len: u64,
+}
 
 /// Reads durable parts of the log. A call blocks while it reads a segment.
 pub trait LogReader {
@@ -68,6 +79,16 @@ impl<D: Disk> DiskReader<D> {
     pub fn scan(&self, header: &Header) -> io::Result<Scan> {
         let name = segment::file_name(header.segment);
         Ok(Scan::new(header, self.disk.whole(&name)?))
+    }
+
+    /// Reads a single record. `None` if it can't be read, or is damaged.
+    pub fn record(&self, at: RecordPosition) -> Option<Record> {
+        let name = segment::file_name(at.segment);
+        let bytes = self.disk.read(&name, at.offset, at.len as usize).ok()?;
+        segment::decode_record(
+            &bytes.into(),
+            Salt::new(self.group, self.member, at.segment),
+        )
     }
 
     fn cached(&self, low: u64, term: u64, high: u64) -> Option<Vec<Entry>> {

@@ -251,6 +251,16 @@ impl Iterator for Scan {
     }
 }
 
+/// Decodes the bytes of one record, which a [`Scan`] has found before.
+pub fn decode_record(bytes: &Bytes, salt: Salt) -> Option<Record> {
+    let (payload, _) = frame(bytes, 0, salt)?;
+    Record::decode(
+        bytes[28],
+        bytes.slice(RECORD_HEADER_BYTES..RECORD_HEADER_BYTES + payload),
+    )
+    .ok()
+}
+
 /// Payload size and `synced` of the record at `at`, if its salt and CRC are right.
 fn frame(bytes: &[u8], at: usize, salt: Salt) -> Option<(usize, u32)> {
     let h = bytes.get(at..at.checked_add(RECORD_HEADER_BYTES)?)?;
