@@ -267,11 +267,8 @@ fn used_group(options: &UpOptions, init: &str) -> Option<TestGroup> {
 }
 
 fn new_group(name: &str, options: UpOptions, init: &str) -> TestGroup {
-    let mut name = format!("pgr-test-{name}-{}", std::process::id());
-    // A shared group outlives its test, whose name may come again.
-    if shared::is_allowed(&options) {
-        name = format!("pgr-test-shared-{}-{}", options.port, std::process::id());
-    }
+    // Two tests may use one name at the same time, but never one port.
+    let name = format!("pgr-test-{name}-{}-{}", options.port, std::process::id());
     let dir = std::env::temp_dir().join(name);
     if dir.exists() {
         std::fs::remove_dir_all(&dir).expect("remove what an earlier run left");
