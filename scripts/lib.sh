@@ -18,6 +18,11 @@ unset MAKELEVEL MAKEFLAGS MFLAGS MAKEOVERRIDES
 say() { printf '\033[1m%s\033[0m\n' "== $*"; }
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
+descendants() { # process
+	local child
+	for child in $(pgrep -P "$1"); do echo "$child" && descendants "$child"; done
+}
+
 # shellcheck source=../pg-patches/UPSTREAM
 . "$top/pg-patches/UPSTREAM"
 
