@@ -126,9 +126,9 @@ fn digest(snapshot: &mut Connection, catalogs: &[Catalog]) -> std::result::Resul
     let has_temporary = snapshot.query_one(&any)?.is_true(0);
     let digests: Vec<String> = (catalogs.iter())
         .map(|c| {
+            let rows = if has_temporary { &c.shared_rows } else { &c.rows };
             format!(
-                "(SELECT format('%s rows %s', count(*), sum(hashint8extended(hash_record_extended(c, 0), 0))) FROM ({}) c)",
-if has_temporary { &c.shared_rows } else { &c.rows }
+                "(SELECT format('%s rows %s', count(*), sum(hashint8extended(hash_record_extended(c, 0), 0))) FROM ({rows}) c)"
             )
         })
         .collect();
