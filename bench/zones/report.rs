@@ -82,7 +82,7 @@ pub fn plot(all: &[Measured]) -> String {
         }
         y += 14.0;
     }
-    let title = "Throughput against a primary with two synchronous standbys; round trip 2 ms, flush 1 ms, default settings";
+    let title = "Throughput against a primary that waits for one of two standbys; round trip 2 ms, flush 1 ms, default settings";
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="760" height="{y}" font-family="sans-serif" font-size="12">
 <rect width="100%" height="100%" fill="white"/><text x="10" y="24">{title}</text>
