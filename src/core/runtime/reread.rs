@@ -7,8 +7,9 @@ use crate::gcs::egcs::reader::{DiskReader, RecordPosition};
 use crate::gcs::egcs::segment::Header;
 use crate::gcs::egcs::wire::decode_batch;
 use crate::ids::{GroupId, MemberId, MessageId};
+use crate::limits::BATCH_BYTES_MAX;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
 
@@ -16,6 +17,8 @@ use std::path::Path;
 const REMEMBERED_BYTES_MIN: u64 = 4 << 10;
 /// With more positions than this, all are forgotten. They cover at least 16 segments.
 const POSITIONS_MAX: usize = 1 << 16;
+/// Batches that are kept after they were read by their position.
+const RECENT_MAX: usize = 4;
 
 /// Reads whole segments and keeps the last one, because the requested messages are usually close
 /// together.
@@ -26,6 +29,8 @@ pub struct Reread {
     /// Large batches of the segments that were read, by log index. Helpers take turns to ask for
     /// fragments of several transactions, and each fragment would otherwise cost a whole segment.
     positions: BTreeMap<u64, RecordPosition>,
+    /// The last batches that were read by their position. One may have hundreds of messages.
+    recent: VecDeque<(u64, Bytes)>,
 }
 
 impl Reread {
@@ -35,6 +40,7 @@ impl Reread {
             reader: DiskReader::new(FileDisk::open(dir), group, member),
             last: BTreeMap::new(),
             positions: BTreeMap::new(),
+            recent: VecDeque::new(),
         }
     }
 
@@ -60,17 +66,24 @@ impl Reread {
     }
 
     /// A batch that an earlier scan has found.
-    fn known(&self, index: u64) -> Option<Bytes> {
-        if let Some(data) = self.last.get(&index) {
+    fn known(&mut self, index: u64) -> Option<Bytes> {
+        let recent = self.recent.iter().find(|(other, _)| *other == index);
+        if let Some(data) = self.last.get(&index).or(recent.map(|(_, data)| data)) {
             return Some(data.clone());
         }
-        match self.reader.record(*self.positions.get(&index)?)? {
-            Record::Entry(entry) => Some(entry.data),
-            _ => None,
+        let Record::Entry(entry) = self.reader.record(*self.positions.get(&index)?)? else {
+            return None;
+        };
+        // A much larger batch is one large message, which is read only once.
+        if entry.data.len() <= 2 * BATCH_BYTES_MAX {
+            self.recent.push_front((index, entry.data.clone()));
+            self.recent.truncate(RECENT_MAX);
         }
+        Some(entry.data)
     }
 
     fn entry(&mut self, index: u64) -> io::Result<Bytes> {
+        self.recent.clear();
         let headers = self.reader.headers()?;
         // A delivered entry is final, so it is the newest one with its index.
         for header in headers.iter().rev().filter(|h| h.first_index <= index) {

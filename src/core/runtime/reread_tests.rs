@@ -97,6 +97,8 @@ fn fragments_of_two_transactions_cost_one_scan_of_each_segment() {
             .unwrap();
     }
     assert_ne!(reread.positions[&4].segment, reread.positions[&22].segment);
-    assert!(reread.read(4, message(4)).is_err());
+    // Batch 4 is still in memory. Batch 2 is not, and its damage is noticed.
+    assert!(reread.read(4, message(4)).unwrap() == vec![4; BYTES]);
+    assert!(reread.read(2, message(2)).is_err());
     std::fs::remove_dir_all(&dir).unwrap();
 }
