@@ -26,11 +26,9 @@ impl Ledger {
         while !self.stop.load(Ordering::Relaxed) {
             let server = group.member(member).expect("member");
             let Some(open) = client.as_mut() else {
-                client = server.connect(&group.database).ok();
-                // Each refusal costs the server a process.
-                if client.is_none() && scale() == 1 {
-                    std::thread::sleep(std::time::Duration::from_millis(50));
-                }
+                // Each refusal costs the server a process, so only the long tests never pause.
+                let timeout = std::time::Duration::from_secs(if scale() > 1 { 0 } else { 1 });
+                client = wait_for(timeout, || server.connect(&group.database).ok());
                 continue;
             };
             let id = self.next.fetch_add(1, Ordering::Relaxed);

@@ -52,7 +52,7 @@ fn idle() -> MutexGuard<'static, VecDeque<Idle>> {
     IDLE.lock().expect("nothing fails while it is locked")
 }
 
-pub(crate) fn is_allowed(options: &UpOptions) -> bool {
+fn is_allowed(options: &UpOptions) -> bool {
     IS_ALLOWED.get() && options.beginning == Beginning::EmptyServer && options.database == "app"
 }
 

@@ -100,9 +100,7 @@ fn list(snapshot: &mut Connection) -> std::result::Result<Vec<Catalog>, Error> {
     let catalog = |row: &Row| {
         let (name, columns, objects) = (row.text(0).to_owned(), row.text(1), row.text(2));
         let rows = format!("SELECT {columns} FROM {name}");
-        let shared_rows = format!(
-            "{rows}, temporary WHERE cardinality(oids) = 0 OR NOT ARRAY[{objects}]::int8[] && oids"
-        );
+        let shared_rows = format!("{rows}, temporary WHERE NOT ARRAY[{objects}]::int8[] && oids");
         Catalog {
             name,
             rows,

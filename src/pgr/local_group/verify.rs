@@ -296,10 +296,9 @@ fn compare_sequences(
         let rows = (snapshot.execute("SET LOCAL replication_consistency = eventual"))
             .and_then(|()| snapshot.query(sql))
             .map_err(|e| LocalGroupError::of(*member, "reading sequences", e))?;
-        let states = rows.iter().map(|row| {
-            let name = format!("{}.{}", quote(row.text(0)), quote(row.text(1)));
-            (name, (row.text(2).to_owned(), row.is_true(3)))
-        });
+        let states = rows
+            .iter()
+            .map(|row| (name_of(row), (row.text(2).to_owned(), row.is_true(3))));
         lists.push(states.collect::<BTreeMap<_, _>>());
     }
     let mut differences = Vec::new();
@@ -399,8 +398,8 @@ fn list_tables(snapshot: &mut Connection) -> libpq::Result<Vec<Row>> {
     snapshot.query(&sql)
 }
 
-fn name_of(table: &Row) -> String {
-    format!("{}.{}", quote(table.text(0)), quote(table.text(1)))
+fn name_of(relation: &Row) -> String {
+    format!("{}.{}", quote(relation.text(0)), quote(relation.text(1)))
 }
 
 /// Finds out how to print the tables of [`list_tables`], and adds those of large objects.
