@@ -82,6 +82,24 @@ fn entries_superseded_in_the_segment_that_is_remembered_are_read_anew() {
 }
 
 #[test]
+fn superseded_entries_whose_positions_are_known_are_read_anew() {
+    const BYTES: usize = 1 << 20;
+    let dir = std::env::temp_dir().join(format!("pgr-reread-known-{}", std::process::id()));
+    let mut log = Log::create(&dir);
+    (2..30).for_each(|n| log.append(&[entry_of(BYTES, n, 1, n)]));
+    let mut reread = Reread::new(&dir, GROUP, ME);
+    for n in [20, 2] {
+        reread.read(n, message(n)).unwrap();
+    }
+    // The next leader replaces the entries from 21 on.
+    log.append(&[entry_of(BYTES, 21, 2, 40), entry_of(BYTES, 22, 2, 41)]);
+    for (index, n) in [(21, 40), (2, 2), (22, 41), (21, 40)] {
+        assert!(reread.read(index, message(n)).unwrap() == vec![n as u8; BYTES]);
+    }
+    std::fs::remove_dir_all(&dir).unwrap();
+}
+
+#[test]
 fn fragments_of_two_transactions_cost_one_scan_of_each_segment() {
     const BYTES: usize = 1 << 20;
     let dir = std::env::temp_dir().join(format!("pgr-reread-turns-{}", std::process::id()));

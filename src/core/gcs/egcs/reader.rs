@@ -6,11 +6,14 @@ use super::recover::CheckpointMark;
 use super::segment::{self, HEADER_BYTES, Header, Salt, Scan};
 use crate::ids::{GroupId, MemberId};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 /// Entries that are returned at once. The caller drops them at each append, and asks again.
 const RUN_ENTRIES_MAX: usize = 4096;
+/// Segments that stay in memory. Members that catch up at different places ask in turns, and each
+/// message to one of them would otherwise cost a whole segment.
+const KEPT_SEGMENTS_MAX: usize = 4;
 
 /// Where a scan has found a record.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +33,28 @@ pub trait LogReader {
     fn entries(&self, low: u64, term: u64, high: u64) -> io::Result<Vec<Entry>>;
     /// The checkpoint that the mark describes.
     fn checkpoint(&self, mark: CheckpointMark) -> io::Result<Checkpoint>;
+    /// Frees the entries that it keeps for later calls.
+    fn release(&mut self);
+}
+
+/// The entries that a segment had when it was read, by index.
+struct KeptSegment {
+    number: u64,
+    entries: BTreeMap<u64, Entry>,
+}
+
+impl KeptSegment {
+    /// The entry with this index and term, and those that follow it without a gap.
+    fn run(&self, low: u64, term: u64, high: u64) -> Option<Vec<Entry>> {
+        self.entries.get(&low).filter(|e| e.term == term)?;
+        let wanted = self.entries.range(low..high).take(RUN_ENTRIES_MAX);
+        let run = (wanted.zip(low..)).take_while(|((index, _), next)| *index == next);
+        Some(run.map(|((_, entry), _)| entry.clone()).collect())
+    }
+
+    fn ends_just_before(&self, index: u64) -> bool {
+        (self.entries.last_key_value()).is_some_and(|(last, _)| last + 1 == index)
+    }
 }
 
 /// A log reader for a directory.
@@ -37,8 +62,8 @@ pub struct DiskReader<D> {
     disk: D,
     group: GroupId,
     member: MemberId,
-    /// Entries of the last segment that was read, by index.
-    last: RefCell<BTreeMap<u64, Entry>>,
+    /// The segments in which entries were found, the most recently used one first.
+    kept: RefCell<VecDeque<KeptSegment>>,
     /// The headers that were read, by segment. A log may have thousands, and they never change.
     headers: RefCell<BTreeMap<u64, Header>>,
 }
@@ -50,7 +75,7 @@ impl<D: Disk> DiskReader<D> {
             disk,
             group,
             member,
-            last: RefCell::default(),
+            kept: RefCell::default(),
             headers: RefCell::default(),
         }
     }
@@ -92,16 +117,20 @@ impl<D: Disk> DiskReader<D> {
     }
 
     fn cached(&self, low: u64, term: u64, high: u64) -> Option<Vec<Entry>> {
-        let last = self.last.borrow();
-        last.get(&low).filter(|e| e.term == term)?;
-        let mut run: Vec<Entry> = Vec::new();
-        for (_, e) in last.range(low..high).take(RUN_ENTRIES_MAX) {
-            if run.last().is_some_and(|b| b.index + 1 != e.index) {
-                break;
-            }
-            run.push(e.clone());
-        }
+        let mut kept = self.kept.borrow_mut();
+        let (at, run) = (kept.iter().enumerate())
+            .find_map(|(at, segment)| Some((at, segment.run(low, term, high)?)))?;
+        kept.make_contiguous()[..=at].rotate_right(1);
         Some(run)
+    }
+
+    /// Keeps a segment that was read for the entry `low`. Whoever asked for that entry is done with
+    /// the segment before it, so a single member that catches up costs the memory of one segment.
+    fn keep(&self, segment: KeptSegment, low: u64) {
+        let mut kept = self.kept.borrow_mut();
+        kept.retain(|other| other.number != segment.number && !other.ends_just_before(low));
+        kept.push_front(segment);
+        kept.truncate(KEPT_SEGMENTS_MAX);
     }
 }
 
@@ -120,8 +149,12 @@ impl<D: Disk> LogReader for DiskReader<D> {
                     entries.insert(e.index, e);
                 }
             }
-            self.last.replace(entries);
-            if let Some(run) = self.cached(low, term, high) {
+            let segment = KeptSegment {
+                number: header.segment,
+                entries,
+            };
+            if let Some(run) = segment.run(low, term, high) {
+                self.keep(segment, low);
                 return Ok(run);
             }
         }
@@ -144,5 +177,9 @@ impl<D: Disk> LogReader for DiskReader<D> {
         }
         let what = format!("checkpoint {} is not in the group log", mark.index);
         Err(io::Error::new(io::ErrorKind::NotFound, what))
+    }
+
+    fn release(&mut self) {
+        self.kept.get_mut().clear();
     }
 }

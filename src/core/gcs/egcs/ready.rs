@@ -72,6 +72,7 @@ impl Node {
         let store = self.raft.mut_store();
         store.trim(everywhere, LOG_CACHE_BYTES_MIN);
         store.trim(done, LOG_CACHE_BYTES_MAX);
+        store.release_read(everywhere);
     }
 
     /// Sends own messages to the leader. A new leader gets all of them again.

@@ -234,9 +234,7 @@ impl Iterator for Scan {
         if number != self.number {
             return None;
         }
-        let kind = self.bytes[self.at + 28];
-        let start = self.at + RECORD_HEADER_BYTES;
-        let record = Record::decode(kind, self.bytes.slice(start..start + payload)).ok()?;
+        let record = framed_record(&self.bytes, self.at, payload)?;
         let len = record_bytes(payload);
         let found = Found {
             offset: self.at as u64,
@@ -254,11 +252,13 @@ impl Iterator for Scan {
 /// Decodes the bytes of one record, which a [`Scan`] has found before.
 pub fn decode_record(bytes: &Bytes, salt: Salt) -> Option<Record> {
     let (payload, _) = frame(bytes, 0, salt)?;
-    Record::decode(
-        bytes[28],
-        bytes.slice(RECORD_HEADER_BYTES..RECORD_HEADER_BYTES + payload),
-    )
-    .ok()
+    framed_record(bytes, 0, payload)
+}
+
+/// Decodes the record at `at`, for which [`frame`] has returned this size of the payload.
+fn framed_record(bytes: &Bytes, at: usize, payload: usize) -> Option<Record> {
+    let start = at + RECORD_HEADER_BYTES;
+    Record::decode(bytes[at + 28], bytes.slice(start..start + payload)).ok()
 }
 
 /// Payload size and `synced` of the record at `at`, if its salt and CRC are right.

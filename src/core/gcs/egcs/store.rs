@@ -176,6 +176,14 @@ impl Store {
         }
     }
 
+    /// Frees what was read from the segments, unless an entry after `index` is only there.
+    pub fn release_read(&mut self, index: u64) {
+        if self.in_memory(index + 1) {
+            self.window.get_mut().clear();
+            self.reader.release();
+        }
+    }
+
     /// Drops older checkpoints than this one, and the entries that it includes.
     pub fn compact(&mut self, mark: CheckpointMark) {
         while self.marks.front().is_some_and(|m| m.index < mark.index) {

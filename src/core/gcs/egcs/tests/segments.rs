@@ -8,6 +8,7 @@ use crate::gcs::egcs::mem_disk::MemDisk;
 use crate::gcs::egcs::reader::{DiskReader, LogReader};
 use crate::gcs::egcs::recover::{self, LogError, Recovered};
 use crate::gcs::egcs::segment::{self, HEADER_BYTES};
+use crate::gcs::egcs::store::Store;
 use crate::gcs::egcs::writer::{SegmentStep, Writer};
 use crate::ids::{Gid, GroupId, MemberId};
 use bytes::Bytes;
@@ -296,6 +297,73 @@ fn compaction_keeps_what_is_needed_and_the_rest_recovers() {
     assert!(reader.entries(60, 3, 61).is_err(), "of another term");
     let mark = *recovered.marks.iter().find(|m| m.index == 50).unwrap();
     assert_eq!(reader.checkpoint(mark).unwrap().index, 50);
+}
+
+/// A log of small segments, its reader, and the first index of each segment.
+fn log_to_read() -> (Log, DiskReader<MemDisk>, Vec<u64>) {
+    let mut log = Log::new();
+    log.writer.set_segment_bytes(32 << 10);
+    (2..200).for_each(|n| log.append(&[entry(n, 2, 2 << 10)]));
+    let reader = DiskReader::new(log.disk.clone(), GROUP, ME);
+    let headers = reader.headers().unwrap();
+    let firsts = headers.iter().map(|header| header.first_index).collect();
+    (log, reader, firsts)
+}
+
+/// Afterwards, a reader finds only what it has in memory.
+fn remove_segments(log: &Log) {
+    for name in log.disk.list().unwrap() {
+        log.disk.remove(&name).unwrap();
+    }
+}
+
+#[test]
+fn members_that_catch_up_at_different_places_cost_one_scan_each() {
+    let (log, reader, firsts) = log_to_read();
+    let has = |index| (reader.entries(index, 2, index + 1)).is_ok_and(|run| run[0].index == index);
+    // The fifth place displaces the one that was not asked for the longest time.
+    for segment in [2, 4, 6, 8, 2, 10] {
+        assert!(has(firsts[segment]));
+    }
+    remove_segments(&log);
+    for step in 1..4 {
+        let found = [2, 4, 6, 8, 10].map(|segment| has(firsts[segment] + step));
+        assert_eq!(found, [true, false, true, true, true]);
+    }
+}
+
+#[test]
+fn one_member_that_catches_up_keeps_one_segment_in_memory() {
+    let (log, reader, firsts) = log_to_read();
+    for index in firsts[2]..=firsts[5] {
+        assert_eq!(reader.entries(index, 2, 200).unwrap()[0].index, index);
+    }
+    remove_segments(&log);
+    assert!(reader.entries(firsts[5] + 1, 2, 200).is_ok());
+    assert!(reader.entries(firsts[5] - 1, 2, 200).is_err());
+}
+
+#[test]
+fn a_kept_segment_that_has_grown_is_read_again() {
+    let (mut log, reader, _) = log_to_read();
+    assert_eq!(reader.entries(199, 2, 300).unwrap().len(), 1);
+    log.append(&[entry(200, 2, 10), entry(201, 2, 10)]);
+    assert_eq!(reader.entries(200, 2, 300).unwrap().len(), 2);
+}
+
+#[test]
+fn what_was_read_is_freed_when_nobody_needs_the_segments() {
+    let (log, reader, _) = log_to_read();
+    let (recovered, log) = log.reopen();
+    let birth = Checkpoint::birth(ME, "here:1", Gid(0), Bytes::new());
+    let mut store = Store::new(Box::new(reader), recovered, &birth);
+    store.trim(150, 0);
+    store.preload(50).unwrap();
+    remove_segments(&log);
+    store.release_read(49);
+    assert!(store.preload(50).is_ok());
+    store.release_read(199);
+    assert!(store.preload(50).is_err());
 }
 
 #[test]
