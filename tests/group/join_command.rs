@@ -23,7 +23,11 @@ pub fn add(group: &mut TestGroup, command: &str, more: &[&str]) -> (bool, String
         group.group_address(&server),
         server.port.to_string(),
     );
+    let sockets = group.own_sockets();
     let mut arguments = vec![command, "--from", &from];
+    if command == "witness" {
+        arguments.extend(["-c", &sockets]);
+    }
     for usual in [["-D", &name], ["--listen", &listen], ["--port", &port]] {
         if !more.contains(&usual[0]) {
             arguments.extend(usual);

@@ -144,10 +144,10 @@ fn add(group: &mut TestGroup, section: &str) -> Server {
         words[at + 1] = value;
     }
     group.servers.push(server.clone());
-    sh(
-        group,
-        &format!("{} --port {}", words.join(" "), server.port),
-    );
+    let (command, port, sockets) = (words.join(" "), server.port, group.own_sockets());
+    sh(group, &format!("{command} --port {port} -c \"{sockets}\""));
+    let lock_file = group.dir.join(format!(".s.PGSQL.{port}.lock"));
+    assert!(lock_file.exists(), "{section} has its socket elsewhere");
     server
 }
 

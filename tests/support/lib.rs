@@ -327,6 +327,13 @@ impl TestGroup {
         }
     }
 
+    /// The setting that puts a server's socket into the group's folder. `pgr witness` needs it,
+    /// because it would use /tmp. A killed server leaves the socket's lock file there, and no later
+    /// server of that port starts while some process has the PID in that file.
+    pub fn own_sockets(&self) -> String {
+        format!("unix_socket_directories = '{}'", self.dir.display())
+    }
+
     /// The folder for [`Server::initdb_once`].
     pub fn initdb_template(&self) -> &std::path::Path {
         &self.template.0
