@@ -19,6 +19,8 @@ enum Fault {
     None,
     /// It is also the home of all locks.
     LeaderVanishes,
+    /// The leader is that home, and stays.
+    FollowerVanishes,
     /// One of them is that home.
     LinkOfFollowersIsCut,
     /// A flush takes 200 ms.
@@ -32,6 +34,7 @@ pub fn run(hosts: &Hosts, wire: &Wire) -> String {
         for fault in [
             Fault::None,
             Fault::LeaderVanishes,
+            Fault::FollowerVanishes,
             Fault::LinkOfFollowersIsCut,
             Fault::DiskOfLeaderCrawls,
         ] {
@@ -55,32 +58,33 @@ fn await_state(server: &Server, wanted: &str, timeout: Duration) -> Option<()> {
     })
 }
 
-/// Makes member 1 the leader, and the member in this place the home of all locks.
-fn arrange(hosts: &Hosts, home: usize) {
+/// Makes the members with these numbers the leader, and the home of all locks.
+fn arrange(hosts: &Hosts, leader: usize, home: usize) {
     for (drains, state) in [("on", "drained"), ("off", "online")] {
-        for other in hosts
-            .members
-            .iter()
-            .filter(|member| member.number != home + 1)
-        {
+        for other in hosts.members.iter().filter(|member| member.number != home) {
             set(other, "replication_drain", drains);
             await_state(other, state, TIMEOUT).expect(state);
         }
     }
     // A new home has the longer lease for advisory locks, and the others lack read leases at first.
     std::thread::sleep(outlasting(ADVISORY_LEASE));
-    sql(&hosts.members[0], "ALTER DATABASE app SET LEADER NUMBER 1");
+    let lead = format!("ALTER DATABASE app SET LEADER NUMBER {leader}");
+    sql(&hosts.members[0], &lead);
 }
 
 fn measure(hosts: &Hosts, wire: &Wire, fault: Fault) -> String {
-    arrange(hosts, usize::from(fault == Fault::LinkOfFollowersIsCut));
+    match fault {
+        Fault::FollowerVanishes => arrange(hosts, 2, 2),
+        Fault::LinkOfFollowersIsCut => arrange(hosts, 1, 2),
+        Fault::None | Fault::LeaderVanishes | Fault::DiskOfLeaderCrawls => arrange(hosts, 1, 1),
+    }
     let mut holder = done(hosts.members[2].connect("app"));
     assert_eq!(number(&mut holder, "pg_try_advisory_lock(0)::int4"), 1);
     let probes =
         [WRITE, READ, ADVISORY].map(|statement| Probes::start(&hosts.members[1..], statement));
     match fault {
         Fault::None => {}
-        Fault::LeaderVanishes => wire.cut(hosts.ports(0)),
+        Fault::LeaderVanishes | Fault::FollowerVanishes => wire.cut(hosts.ports(0)),
         Fault::LinkOfFollowersIsCut => wire.cut(&hosts.ports(1) & &hosts.ports(2)),
         Fault::DiskOfLeaderCrawls => hosts.slow_down(0, Some(Duration::from_millis(200))),
     }
