@@ -64,11 +64,9 @@ pub fn list_locks() -> Result<Vec<Lock>> {
         {
             return Err(unsupported());
         }
-        for mode in lock
-            .modes()
-            .filter(|mode| *mode > ACCESS_SHARE && b"rpvmfS".contains(&kind) || kind == b'c')
-        {
+        for mode in lock.modes().filter(|mode| has_keys(kind, *mode)) {
             table_lock::held(oid, mode)?;
+            // Only this member locks an unlogged table. Sessions of the others ask for the pins.
             if persistence == b'p' {
                 let id = object(sys::RelationRelationId, oid);
                 listed.push(Lock::new(
@@ -126,6 +124,11 @@ pub fn list_locks() -> Result<Vec<Lock>> {
     Ok(listed)
 }
 
+/// Whether a prepared transaction pins its lock in this mode on a relation of this `relkind`.
+fn has_keys(kind: u8, mode: i32) -> bool {
+    mode > ACCESS_SHARE && b"rpvmfS".contains(&kind) || kind == b'c'
+}
+
 /// The lock that those prepared transactions share for which `WaitForLockers` was waiting. That
 /// wait lasts until their end, even if they keep no lock on the table.
 fn awaited(table: u32, mode: Mode) -> Option<Lock> {
@@ -152,8 +155,19 @@ pub fn has_unlisted(table: u32) -> Result<bool> {
         return Ok(false);
     }
     // A session that asked for the lock could keep the next prepared transaction from getting it.
-    let lock = Some(unlisted(table, Mode::Update)).filter(|lock| lock.key.space.is_relation());
-    lock.and_then(tagged).map_or(Ok(false), |(tag, mode)| {
+    let lock = unlisted(table, Mode::Update);
+    Ok(lock.key.space.is_relation() && is_blocked(lock)?)
+}
+
+/// Whether a prepared transaction keeps this process from locking a relation in this mode.
+pub fn blocks(relation: u32, mode: i32) -> Result<bool> {
+    let id = object(sys::RelationRelationId, relation);
+    let space = Space::OBJECTS.of(membership::number());
+    is_blocked(Lock::new(space, id, Mode::of_lock(mode)))
+}
+
+fn is_blocked(lock: Lock) -> Result<bool> {
+    tagged(lock).map_or(Ok(false), |(tag, mode)| {
         Ok(victim::blockers(&tag, mode)?.prepared)
     })
 }
@@ -208,8 +222,8 @@ fn tagged(lock: Lock) -> Option<(sys::LOCKTAG, i32)> {
     Some((tag, lock.mode.of_tuple().lock_number()))
 }
 
-/// Leaves the transaction with the listed locks, and those of this member's own tables if it is a
-/// session's. Called at its turn.
+/// Leaves the transaction with the listed locks. A session's also keeps those under which it may
+/// have changed this member's own tables. Called at its turn.
 pub fn keep_only(listed: &[Lock], gid: Gid) -> Result<()> {
     locks::take_tag(&tag_of_gid(gid), EXCLUSIVE, false)?;
     let mut kept = BTreeSet::new();
@@ -230,12 +244,16 @@ pub fn keep_only(listed: &[Lock], gid: Gid) -> Result<()> {
         kept.extend(is_relation.then_some((tag.locktag_field2, mode)));
     }
     for lock in locks::of_relations()? {
-        let is_own = !backend::is_helper() && weak_modes(lock)?.is_none();
-        for mode in lock
-            .modes()
-            .filter(|mode| !is_own && !kept.contains(&(lock.relation, *mode)))
-        {
-            locks::release(lock, mode)?;
+        let own_kind = match !backend::is_helper() && weak_modes(lock)?.is_none() {
+            true => Some(relation::persistence_and_kind(lock.relation)?.1),
+            false => None,
+        };
+        for mode in lock.modes() {
+            // Helpers change the schema of unlogged tables, so a weak lock needs a pin to stay.
+            let is_own = own_kind.is_some_and(|kind| mode > ROW_EXCLUSIVE || has_keys(kind, mode));
+            if !is_own && !kept.contains(&(lock.relation, mode)) {
+                locks::release(lock, mode)?;
+            }
         }
     }
     two_phase::release_object_locks()
@@ -299,8 +317,7 @@ pub fn give_back(certified: &[u32]) -> Result<()> {
 }
 
 /// The strongest mode that protects nothing, given that nothing was captured. `None` for tables
-/// that are local to this server. Helpers need these in triggers only, and a trigger doesn't wait
-/// long.
+/// whose rows are local to this server.
 fn weak_modes(lock: RelationLock) -> Result<Option<i32>> {
     // Reading a large object takes ROW EXCLUSIVE locks on these relations.
     if [PAGES, PAGES_INDEX].contains(&lock.relation) {

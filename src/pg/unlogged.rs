@@ -17,6 +17,13 @@ pub struct Digest {
 }
 
 impl Digest {
+    /// A member's answer about a table that a prepared transaction has locked. Earlier releases
+    /// take it for rows that they don't have.
+    pub const LOCKED: Digest = Digest {
+        rows: u64::MAX,
+        sum: 0,
+    };
+
     /// Adds a row.
     pub fn add(&mut self, hash: u64) {
         self.rows += 1;

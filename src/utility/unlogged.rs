@@ -218,7 +218,13 @@ fn ask(table: u32, limit: u64, is_binding: bool) -> Result<Rows> {
                       value: [rows, sum],
                       ..
                   }| (rows > 0).then_some((member, Digest { rows, sum }));
-    Ok(poll.answers.into_values().filter_map(digest).collect())
+    let rows = Rows::from_iter(poll.answers.into_values().filter_map(digest));
+    match rows.iter().find(|(_, digest)| *digest == Digest::LOCKED) {
+        Some((member, _)) => Err(errors::serialization().detail(format!(
+            "A prepared transaction of member {member} has locked unlogged table \"{name}\"."
+        ))),
+        None => Ok(rows),
+    }
 }
 
 fn check_release(table: u32) -> Result<()> {

@@ -276,6 +276,27 @@ fn what_is_not_replicated_is_prepared_as_ever() {
     assert_eq!(group.assert_identical(), 10 + LARGE_OBJECT_ROWS);
 }
 
+/// With local locks, the session that changes the schema does not wait for the prepared one.
+#[test]
+fn a_question_about_unlogged_rows_does_not_wait_for_a_prepared_transaction() {
+    let mut options = support::local_locks(2);
+    options.configuration += "max_prepared_transactions = 2\n";
+    let group = group_with("prepare-unlogged", options, TABLES);
+    let (mut one, mut two) = (group.client(1), group.client(2));
+    for sql in ["INSERT INTO u VALUES (1, 0)", "LOCK TABLE u"] {
+        run(&mut two, &format!("BEGIN; {sql}; PREPARE TRANSACTION 'x'"));
+        let error = one.batch_execute("ALTER TABLE u SET LOGGED");
+        let error = error.expect_err(sql);
+        let db = error.as_db_error().expect("an answer of the server");
+        assert_eq!(*db.code(), SqlState::T_R_SERIALIZATION_FAILURE, "{db:?}");
+        let names_it = |detail: &str| detail.contains("prepared transaction of member 2");
+        assert!(db.detail().is_some_and(names_it), "{db:?}");
+        run(&mut two, "ROLLBACK PREPARED 'x'");
+    }
+    run(&mut one, "ALTER TABLE u SET LOGGED");
+    group.assert_identical();
+}
+
 #[test]
 fn a_prepared_transaction_outlives_its_server() {
     let group = group("prepare-restart", 3, TABLES);

@@ -1,5 +1,6 @@
 //! Answers which rows this member has in an unlogged table.
 
+use crate::capture::prepare;
 use crate::pg::guard::Result;
 use crate::pg::unlogged::{Digest, Heap};
 use crate::pg::victim::Cause;
@@ -20,7 +21,11 @@ pub(super) fn answer(question: Cause, table: u32, limit: u64, is_binding: bool) 
         sys::AccessShareLock
     };
     let mut digest = Digest::default();
-    if let Some(rel) = relation::open(table, mode as i32)? {
+    // The decision about a prepared transaction is ordered after this question, so waiting for it
+    // would never end. Only a session without the group's lock asks while there is one.
+    if prepare::blocks(table, mode as i32)? {
+        digest = Digest::LOCKED;
+    } else if let Some(rel) = relation::open(table, mode as i32)? {
         digest = Heap::of(rel).digest(limit)?;
         relation::close(rel, 0)?;
     }

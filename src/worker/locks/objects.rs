@@ -113,6 +113,9 @@ fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
         {
             prepared::before_table(oid, waits)
         }
+        (sys::RelationRelationId, mode) if oid >= FIRST_NORMAL_OID && !mode.is_weak() => {
+            prepared::before_strong_lock(oid, mode, waits)
+        }
         (sys::AuthIdRelationId, Mode::AccessExclusive) => {
             prepared::before_role_goes(oid).map(|()| true)
         }

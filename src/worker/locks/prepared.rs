@@ -10,7 +10,7 @@ use super::session::{Cover, with};
 use crate::capture::{prepare, role_names};
 use crate::pg::guard::Result;
 use crate::pg::schema::{self, Object};
-use crate::pg::{sys, two_phase};
+use crate::pg::{relation, sys, two_phase};
 use crate::process::membership;
 use crate::worker::barrier::{self, Holder};
 use pgr_core::changeset::{Key, LockMode};
@@ -19,6 +19,7 @@ use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::writeset::database::scoped_hash;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
+use pgr_core::writeset::table_mode;
 
 /// A key of this database that a session is going to use.
 #[derive(Clone, Copy)]
@@ -91,6 +92,27 @@ impl Probe {
 /// would have to wait, and must not.
 pub(super) fn before_table(relation: u32, waits: bool) -> Result<bool> {
     Ok(!prepare::has_unlisted(relation)? || Probe::any_row(relation).pass(waits)?)
+}
+
+/// Called when the group has granted a strong lock on a table. A prepared transaction has its lock
+/// on an unlogged table only where it ran. Returns false if the session would have to wait, and
+/// must not.
+pub(super) fn before_strong_lock(relation: u32, mode: Mode, waits: bool) -> Result<bool> {
+    if !two_phase::has_any() || relation::persistence_and_kind(relation)?.0 != b'u' {
+        return Ok(true);
+    }
+    for &(what, mode, _) in table_mode::keys(mode.lock_number()) {
+        let hash = KeyHash::new(relation, what).finish();
+        let probe = Probe {
+            relation,
+            hash,
+            mode,
+        };
+        if !probe.pass(waits)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Called before a row gets these locks, which are of one table. Returns false if the session would

@@ -95,6 +95,49 @@ fn writers_wait_for_one_that_has_a_single_key_for_a_table() {
     group.assert_identical();
 }
 
+const UNLOGGED: &str = "SET replication_unlogged_tables = local;
+    CREATE UNLOGGED TABLE u (id int4 PRIMARY KEY); CREATE TABLE t (id int4)";
+
+#[test]
+fn schema_changes_wait_for_one_that_has_locked_an_unlogged_table_elsewhere() {
+    let (group, [mut first, mut second, _]) = shop("pins-unlogged", ROOM, UNLOGGED);
+    for (prepared, decision, change, outcome) in [
+        (
+            "INSERT INTO u VALUES (1)",
+            "ROLLBACK",
+            "ADD v int4",
+            "00000",
+        ),
+        ("LOCK TABLE u", "COMMIT", "ADD CHECK (id > 0)", "00000"),
+        ("TRUNCATE u", "COMMIT", "ALTER v TYPE int8", "00000"),
+        ("INSERT INTO u VALUES (1)", "COMMIT", "SET LOGGED", "0A000"),
+        ("DELETE FROM u", "COMMIT", "SET LOGGED", "00000"),
+    ] {
+        prepare(&mut second, "a", prepared);
+        fails(&mut first, "BEGIN; LOCK TABLE u NOWAIT", "55P03");
+        run(&mut first, "ROLLBACK");
+        let change = waiting(&group, 3, &format!("ALTER TABLE u {change}"));
+        run(&mut first, "INSERT INTO t VALUES (1)");
+        run(&mut first, &format!("{decision} PREPARED 'a'"));
+        change.ends_with(outcome);
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn one_that_has_only_read_an_unlogged_table_stops_no_schema_change() {
+    let (group, [mut first, mut second, _]) = shop("pins-unlogged-read", ROOM, UNLOGGED);
+    let read = "SELECT FROM u WHERE id = 1; INSERT INTO t VALUES (1)";
+    prepare(&mut second, "a", read);
+    run(&mut first, "ALTER TABLE u DROP CONSTRAINT u_pkey");
+    run(&mut first, "DROP TABLE u");
+    let tables = "SELECT count(*) FROM pg_class WHERE relname = 'u'";
+    assert_eq!(number(&mut second, tables), 0);
+    run(&mut first, "COMMIT PREPARED 'a'");
+    assert_eq!(number(&mut second, "SELECT count(*) FROM t"), 1);
+    group.assert_identical();
+}
+
 #[test]
 fn the_twin_of_a_row_that_it_has_changed_is_waited_for() {
     support::share_group();
