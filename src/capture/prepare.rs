@@ -64,7 +64,10 @@ pub fn list_locks() -> Result<Vec<Lock>> {
         {
             return Err(unsupported());
         }
-        for mode in lock.modes().filter(|mode| has_keys(kind, *mode)) {
+        for mode in lock
+            .modes()
+            .filter(|mode| is_pinned((persistence, kind), *mode))
+        {
             table_lock::held(oid, mode)?;
             // Only this member locks an unlogged table. Sessions of the others ask for the pins.
             if persistence == b'p' {
@@ -124,9 +127,12 @@ pub fn list_locks() -> Result<Vec<Lock>> {
     Ok(listed)
 }
 
-/// Whether a prepared transaction pins its lock in this mode on a relation of this `relkind`.
-fn has_keys(kind: u8, mode: i32) -> bool {
-    mode > ACCESS_SHARE && b"rpvmfS".contains(&kind) || kind == b'c'
+/// Whether a prepared transaction pins its lock on a relation. Unlike a logged table, an unlogged
+/// one may have been truncated, which locks its indexes and its TOAST table, too.
+fn is_pinned((persistence, kind): (u8, u8), mode: i32) -> bool {
+    mode > ACCESS_SHARE && b"rpvmfS".contains(&kind)
+        || kind == b'c'
+        || persistence == b'u' && mode > ROW_EXCLUSIVE
 }
 
 /// The lock that those prepared transactions share for which `WaitForLockers` was waiting. That
@@ -244,13 +250,10 @@ pub fn keep_only(listed: &[Lock], gid: Gid) -> Result<()> {
         kept.extend(is_relation.then_some((tag.locktag_field2, mode)));
     }
     for lock in locks::of_relations()? {
-        let own_kind = match !backend::is_helper() && weak_modes(lock)?.is_none() {
-            true => Some(relation::persistence_and_kind(lock.relation)?.1),
-            false => None,
-        };
+        let form = relation::persistence_and_kind(lock.relation)?;
         for mode in lock.modes() {
-            // Helpers change the schema of unlogged tables, so a weak lock needs a pin to stay.
-            let is_own = own_kind.is_some_and(|kind| mode > ROW_EXCLUSIVE || has_keys(kind, mode));
+            // Helpers change the schema of unlogged tables, so such a lock needs a pin to stay.
+            let is_own = !backend::is_helper() && form.0 == b'u' && is_pinned(form, mode);
             if !is_own && !kept.contains(&(lock.relation, mode)) {
                 locks::release(lock, mode)?;
             }
@@ -287,6 +290,9 @@ pub fn check_alone() -> Result<()> {
     let mut given_back = Vec::new();
     for lock in locks::of_relations()? {
         let Some(weak) = weak_modes(lock)? else {
+            // A reader of an unlogged table would stop the helper that changes its schema.
+            let read = lock.modes().filter(|mode| *mode == ACCESS_SHARE);
+            given_back.extend(read.map(|mode| (lock, mode)));
             continue;
         };
         for mode in lock.modes() {

@@ -22,7 +22,7 @@ pub(super) fn answer(question: Cause, table: u32, limit: u64, is_binding: bool) 
     };
     let mut digest = Digest::default();
     // The decision about a prepared transaction is ordered after this question, so waiting for it
-    // would never end. Only a session without the group's lock asks while there is one.
+    // would never end. Most sessions have waited for such a transaction before they ask.
     if prepare::blocks(table, mode as i32)? {
         digest = Digest::LOCKED;
     } else if let Some(rel) = relation::open(table, mode as i32)? {

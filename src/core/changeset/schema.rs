@@ -153,7 +153,7 @@ pub enum SchemaStep<'a> {
         question: Gid,
         /// Number of the member.
         member: u16,
-        /// Number of its rows.
+        /// Number of its rows; `u64::MAX` if a prepared transaction has locked the table.
         rows: u64,
         /// Sum of their hashes.
         sum: u64,

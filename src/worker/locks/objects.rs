@@ -113,8 +113,12 @@ fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
         {
             prepared::before_table(oid, waits)
         }
-        (sys::RelationRelationId, mode) if oid >= FIRST_NORMAL_OID && !mode.is_weak() => {
-            prepared::before_strong_lock(oid, mode, waits)
+        (sys::RelationRelationId, mode)
+            if oid >= FIRST_NORMAL_OID
+                && (!mode.is_weak()
+                    || matches!(scope::current(), Scope::Schema | Scope::Implicit)) =>
+        {
+            prepared::before_unlogged(oid, mode, waits)
         }
         (sys::AuthIdRelationId, Mode::AccessExclusive) => {
             prepared::before_role_goes(oid).map(|()| true)

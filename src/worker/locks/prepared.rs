@@ -94,14 +94,18 @@ pub(super) fn before_table(relation: u32, waits: bool) -> Result<bool> {
     Ok(!prepare::has_unlisted(relation)? || Probe::any_row(relation).pass(waits)?)
 }
 
-/// Called when the group has granted a strong lock on a table. A prepared transaction has its lock
-/// on an unlogged table only where it ran. Returns false if the session would have to wait, and
-/// must not.
-pub(super) fn before_strong_lock(relation: u32, mode: Mode, waits: bool) -> Result<bool> {
+/// Called before a lock on a relation that gets keys. A prepared transaction has its lock on an
+/// unlogged relation only where it ran. Returns false if the session would have to wait, and must
+/// not.
+pub(super) fn before_unlogged(relation: u32, mode: Mode, waits: bool) -> Result<bool> {
     if !two_phase::has_any() || relation::persistence_and_kind(relation)?.0 != b'u' {
         return Ok(true);
     }
-    for &(what, mode, _) in table_mode::keys(mode.lock_number()) {
+    let keys = match table_mode::keys(mode.lock_number()) {
+        [] => &[table_mode::REFERRER],
+        keys => keys,
+    };
+    for &(what, mode, _) in keys {
         let hash = KeyHash::new(relation, what).finish();
         let probe = Probe {
             relation,

@@ -101,22 +101,34 @@ const UNLOGGED: &str = "SET replication_unlogged_tables = local;
 #[test]
 fn schema_changes_wait_for_one_that_has_locked_an_unlogged_table_elsewhere() {
     let (group, [mut first, mut second, _]) = shop("pins-unlogged", ROOM, UNLOGGED);
+    let (insert, log) = ("INSERT INTO u VALUES (1)", "ALTER TABLE u SET LOGGED");
     for (prepared, decision, change, outcome) in [
+        (insert, "ROLLBACK", "ALTER TABLE u ADD v int4", "00000"),
         (
-            "INSERT INTO u VALUES (1)",
-            "ROLLBACK",
-            "ADD v int4",
+            "LOCK u",
+            "COMMIT",
+            "ALTER TABLE u ADD CHECK (id > 0)",
             "00000",
         ),
-        ("LOCK TABLE u", "COMMIT", "ADD CHECK (id > 0)", "00000"),
-        ("TRUNCATE u", "COMMIT", "ALTER v TYPE int8", "00000"),
-        ("INSERT INTO u VALUES (1)", "COMMIT", "SET LOGGED", "0A000"),
-        ("DELETE FROM u", "COMMIT", "SET LOGGED", "00000"),
+        (
+            "LOCK u",
+            "COMMIT",
+            "CREATE VIEW v AS SELECT id FROM u",
+            "00000",
+        ),
+        (
+            "TRUNCATE u",
+            "COMMIT",
+            "ALTER INDEX u_pkey SET (fillfactor = 50)",
+            "00000",
+        ),
+        (insert, "COMMIT", log, "0A000"),
+        ("DELETE FROM u", "COMMIT", log, "00000"),
     ] {
         prepare(&mut second, "a", prepared);
         fails(&mut first, "BEGIN; LOCK TABLE u NOWAIT", "55P03");
         run(&mut first, "ROLLBACK");
-        let change = waiting(&group, 3, &format!("ALTER TABLE u {change}"));
+        let change = waiting(&group, 3, change);
         run(&mut first, "INSERT INTO t VALUES (1)");
         run(&mut first, &format!("{decision} PREPARED 'a'"));
         change.ends_with(outcome);
@@ -129,10 +141,18 @@ fn one_that_has_only_read_an_unlogged_table_stops_no_schema_change() {
     let (group, [mut first, mut second, _]) = shop("pins-unlogged-read", ROOM, UNLOGGED);
     let read = "SELECT FROM u WHERE id = 1; INSERT INTO t VALUES (1)";
     prepare(&mut second, "a", read);
+    // Under a replication origin, only its own member prepares a transaction.
+    run(&mut second, "SELECT pg_replication_origin_create('o')");
+    run(
+        &mut second,
+        "SELECT pg_replication_origin_session_setup('o')",
+    );
+    prepare(&mut second, "b", "SELECT FROM u WHERE id = 1");
     run(&mut first, "ALTER TABLE u DROP CONSTRAINT u_pkey");
     run(&mut first, "DROP TABLE u");
     let tables = "SELECT count(*) FROM pg_class WHERE relname = 'u'";
     assert_eq!(number(&mut second, tables), 0);
+    run(&mut second, "ROLLBACK PREPARED 'b'");
     run(&mut first, "COMMIT PREPARED 'a'");
     assert_eq!(number(&mut second, "SELECT count(*) FROM t"), 1);
     group.assert_identical();
