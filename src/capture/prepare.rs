@@ -71,12 +71,7 @@ pub fn list_locks() -> Result<Vec<Lock>> {
             table_lock::held(oid, mode)?;
             // Only this member locks an unlogged table. Sessions of the others ask for the pins.
             if persistence == b'p' {
-                let id = object(sys::RelationRelationId, oid);
-                listed.push(Lock::new(
-                    Space::OBJECTS.of(database),
-                    id,
-                    Mode::of_lock(mode),
-                ));
+                listed.push(of_relation(oid, mode));
             }
         }
     }
@@ -167,9 +162,13 @@ pub fn has_unlisted(table: u32) -> Result<bool> {
 
 /// Whether a prepared transaction keeps this process from locking a relation in this mode.
 pub fn blocks(relation: u32, mode: i32) -> Result<bool> {
+    is_blocked(of_relation(relation, mode))
+}
+
+fn of_relation(relation: u32, mode: i32) -> Lock {
     let id = object(sys::RelationRelationId, relation);
     let space = Space::OBJECTS.of(membership::number());
-    is_blocked(Lock::new(space, id, Mode::of_lock(mode)))
+    Lock::new(space, id, Mode::of_lock(mode))
 }
 
 fn is_blocked(lock: Lock) -> Result<bool> {
@@ -250,10 +249,12 @@ pub fn keep_only(listed: &[Lock], gid: Gid) -> Result<()> {
         kept.extend(is_relation.then_some((tag.locktag_field2, mode)));
     }
     for lock in locks::of_relations()? {
-        let form = relation::persistence_and_kind(lock.relation)?;
+        let form = (!backend::is_helper())
+            .then(|| relation::persistence_and_kind(lock.relation))
+            .transpose()?;
         for mode in lock.modes() {
             // Helpers change the schema of unlogged tables, so such a lock needs a pin to stay.
-            let is_own = !backend::is_helper() && form.0 == b'u' && is_pinned(form, mode);
+            let is_own = form.is_some_and(|form| form.0 == b'u' && is_pinned(form, mode));
             if !is_own && !kept.contains(&(lock.relation, mode)) {
                 locks::release(lock, mode)?;
             }

@@ -127,15 +127,20 @@ pub fn locked(relation: u32, mode: i32, children: bool) -> Result<()> {
     Ok(())
 }
 
-/// Adds the keys of a lock that a schema change holds. A reader's lock counts too, because the new
-/// definition may refer to the relation.
+/// Adds the keys of a lock that a schema change holds.
 pub fn held(relation: u32, mode: i32) -> Result<()> {
+    append(relation, mode, keys_of_held(mode))
+}
+
+/// The keys of a lock that a schema change holds. A reader's lock counts too, because the new
+/// definition may refer to the relation.
+pub fn keys_of_held(mode: i32) -> &'static [TableKey] {
     match table_mode::keys(mode) {
         [] if shmem::lock_state().mode().trusts_locks_of_schema_changes() => {
-            append(relation, mode, &[table_mode::REFERRER])
+            &[table_mode::REFERRER]
         }
-        [] => append(relation, mode, &[table_mode::ROW_LOCKER]),
-        keys => append(relation, mode, keys),
+        [] => &[table_mode::ROW_LOCKER],
+        keys => keys,
     }
 }
 

@@ -7,7 +7,7 @@
 //! given up. The other waits only spare the session a 40001.
 
 use super::session::{Cover, with};
-use crate::capture::{prepare, role_names};
+use crate::capture::{prepare, role_names, table_lock};
 use crate::pg::guard::Result;
 use crate::pg::schema::{self, Object};
 use crate::pg::{relation, sys, two_phase};
@@ -19,7 +19,6 @@ use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::writeset::database::scoped_hash;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
-use pgr_core::writeset::table_mode;
 
 /// A key of this database that a session is going to use.
 #[derive(Clone, Copy)]
@@ -39,24 +38,24 @@ impl Probe {
         }
     }
 
-    /// Meets a transaction that has one key for all rows of the table.
-    fn any_row(relation: u32) -> Probe {
-        let hash = KeyHash::new(relation, What::Locks).finish();
-        let mode = LockMode::KeyShare;
+    /// Meets a transaction that has this key of the whole relation in a conflicting mode.
+    fn of_relation(relation: u32, what: What, mode: LockMode) -> Probe {
         Probe {
             relation,
-            hash,
+            hash: KeyHash::new(relation, what).finish(),
             mode,
         }
     }
 
+    /// Meets a transaction that has one key for all rows of the table.
+    fn any_row(relation: u32) -> Probe {
+        Probe::of_relation(relation, What::Locks, LockMode::KeyShare)
+    }
+
     /// Meets a transaction that has written or locked a row of the table.
     fn all_rows(relation: u32) -> [Probe; 2] {
-        [What::Relation, What::Locks].map(|what| Probe {
-            relation,
-            hash: KeyHash::new(relation, what).finish(),
-            mode: LockMode::Update,
-        })
+        [What::Relation, What::Locks]
+            .map(|what| Probe::of_relation(relation, what, LockMode::Update))
     }
 
     /// The GID of a prepared transaction that is in the way.
@@ -101,18 +100,8 @@ pub(super) fn before_unlogged(relation: u32, mode: Mode, waits: bool) -> Result<
     if !two_phase::has_any() || relation::persistence_and_kind(relation)?.0 != b'u' {
         return Ok(true);
     }
-    let keys = match table_mode::keys(mode.lock_number()) {
-        [] => &[table_mode::REFERRER],
-        keys => keys,
-    };
-    for &(what, mode, _) in keys {
-        let hash = KeyHash::new(relation, what).finish();
-        let probe = Probe {
-            relation,
-            hash,
-            mode,
-        };
-        if !probe.pass(waits)? {
+    for &(what, mode, _) in table_lock::keys_of_held(mode.lock_number()) {
+        if !Probe::of_relation(relation, what, mode).pass(waits)? {
             return Ok(false);
         }
     }
