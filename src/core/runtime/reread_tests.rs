@@ -12,6 +12,8 @@ use crate::ids::{Gid, Incarnation};
 
 const GROUP: GroupId = GroupId(7);
 const ME: MemberId = MemberId(1);
+/// The payload of a large entry.
+const BYTES: usize = 1 << 20;
 
 fn message(number: u64) -> MessageId {
     MessageId {
@@ -55,6 +57,13 @@ impl Log {
         }
     }
 
+    /// A log with the large entries 2 to 29, each with the message of that number.
+    fn with_two_segments(dir: &Path) -> Log {
+        let mut log = Log::create(dir);
+        (2..30).for_each(|n| log.append(&[entry_of(BYTES, n, 1, n)]));
+        log
+    }
+
     fn append(&mut self, records: &[Record]) {
         let mut steps = Vec::new();
         self.ticket += 1;
@@ -83,10 +92,8 @@ fn entries_superseded_in_the_segment_that_is_remembered_are_read_anew() {
 
 #[test]
 fn superseded_entries_whose_positions_are_known_are_read_anew() {
-    const BYTES: usize = 1 << 20;
     let dir = std::env::temp_dir().join(format!("pgr-reread-known-{}", std::process::id()));
-    let mut log = Log::create(&dir);
-    (2..30).for_each(|n| log.append(&[entry_of(BYTES, n, 1, n)]));
+    let mut log = Log::with_two_segments(&dir);
     let mut reread = Reread::new(&dir, GROUP, ME);
     for n in [20, 2] {
         reread.read(n, message(n)).unwrap();
@@ -101,10 +108,8 @@ fn superseded_entries_whose_positions_are_known_are_read_anew() {
 
 #[test]
 fn fragments_of_two_transactions_cost_one_scan_of_each_segment() {
-    const BYTES: usize = 1 << 20;
     let dir = std::env::temp_dir().join(format!("pgr-reread-turns-{}", std::process::id()));
-    let mut log = Log::create(&dir);
-    (2..30).for_each(|n| log.append(&[entry_of(BYTES, n, 1, n)]));
+    let log = Log::with_two_segments(&dir);
     let mut reread = Reread::new(&dir, GROUP, ME);
     for n in [2, 20, 3, 21, 4, 22] {
         assert!(reread.read(n, message(n)).unwrap() == vec![n as u8; BYTES]);

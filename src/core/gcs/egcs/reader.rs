@@ -125,7 +125,8 @@ impl<D: Disk> DiskReader<D> {
     }
 
     /// Keeps a segment that was read for the entry `low`. Whoever asked for that entry is done with
-    /// the segment before it, so a single member that catches up costs the memory of one segment.
+    /// the segment before it, so a single member that catches up costs the memory of one segment. A
+    /// second member that is still in that segment has it read again.
     fn keep(&self, segment: KeptSegment, low: u64) {
         let mut kept = self.kept.borrow_mut();
         kept.retain(|other| other.number != segment.number && !other.ends_just_before(low));
