@@ -11,8 +11,11 @@ use local_group::Server;
 /// With the group's locks, homes and the leader move to a lone writer. They get so long for that.
 const MOVE_SECONDS: u32 = 3;
 /// Some runs are so many times as long as others: on cold data, so that a backlog can grow, and
-/// with many clients, which take seconds to connect.
+/// with many clients, whose transactions take seconds.
 const LONG_FACTOR: u32 = 5;
+/// The time of pgbench includes that in which its clients connect, one after the other. Its rate
+/// does not.
+const CONNECTIONS_A_SECOND_MIN: u32 = 50;
 const COMMIT_DELAY_US: u32 = 2000;
 const TUNING_SECONDS: u32 = 2;
 const MANY_CLIENTS: u32 = 500;
@@ -141,7 +144,8 @@ pub fn run(hosts: &Hosts, case: &Case, tuned: (Contender, u32), seconds: u32) ->
         sql(&servers[0], "VACUUM shop.jobs");
     }
     let is_long = case.data() == Data::Cold || case.clients >= MANY_CLIENTS;
-    let seconds = seconds * if is_long { LONG_FACTOR } else { 1 };
+    let connecting = case.clients / CONNECTIONS_A_SECOND_MIN;
+    let seconds = connecting + seconds * if is_long { LONG_FACTOR } else { 1 };
     catch_up(servers, clients[0].server);
     let (ticks, before) = (
         Ticks::now(),
