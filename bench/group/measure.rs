@@ -193,6 +193,11 @@ pub fn run(setup: &Setup, script: Script, clients: u32, seconds: u32) -> Run {
                         "-p",
                         &server.port.to_string(),
                     ]);
+                if matches!(script, Script::Serializable | Script::Indexed) {
+                    // A retry may lock a table. A thread of pgbench serves no other client while
+                    // one prepares a statement, so it could wait for its own client for ever.
+                    command.arg(format!("--jobs={share}"));
+                }
                 script.prepare(&mut command);
                 command
                     .arg(&setup.database)
