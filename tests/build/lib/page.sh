@@ -1,7 +1,7 @@
 # Runs the commands of a page of the manual, section by section, as an ordinary user in a folder of its own.
 # shellcheck shell=bash
 . "$(dirname "${BASH_SOURCE[0]}")/tap.sh"
-bin=$build/check/bin
+bin=${PGR_BINDIR:-$build/check/bin}
 [ -x "$bin/postgres" ] || die "there is no server in $bin: run \`make pg-check\`"
 place=$work/home
 mkdir "$place"
