@@ -138,7 +138,7 @@ lose() { # machine; with all that it has
 	rm -rf "$homes/$1"/{data,log,password} "$homes/$1"/{tmp,run}/.s.PGSQL.*
 }
 
-url='postgresql://postgres@10.0.0.1,10.0.0.2,10.0.0.3/app?target_session_attrs=read-write&connect_timeout=2'
+url='postgresql://postgres@10.0.0.1,10.0.0.2,10.0.0.3/app?target_session_attrs=read-write&load_balance_hosts=random&connect_timeout=2'
 # Each line is a row, and how many milliseconds after the one before it was acknowledged.
 # shellcheck disable=SC2016
 writes='n=0 last=${EPOCHREALTIME/./}
