@@ -1,5 +1,6 @@
 //! Three managers at the limits of locks and sessions. Each test prints its longest turn.
 
+mod audit;
 mod loans;
 
 use pgr_core::ids::{Gid, Incarnation, MemberId};

@@ -86,6 +86,10 @@ pub(super) fn remedy(findings: &Findings, owner: Owner, number: u64) -> Option<R
     findings.is_in_wait(owner, number).then_some(())?;
     let edges = &findings.edges;
     if let Some(path) = cycle(edges, owner, |edge| movable(edge, findings).is_none()) {
+        debug_assert!(
+            (path.iter().zip(path.iter().cycle().skip(1))).all(|(a, b)| a.blocker == b.waiter),
+            "{owner:?} is the victim of no cycle: {path:?}"
+        );
         return Some(Remedy::Abort(path[0].blocker));
     }
     // Those ahead in a queue go to its end first, so they keep their order.

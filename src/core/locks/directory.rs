@@ -424,6 +424,14 @@ impl Directory {
             _ => return,
         }
         self.version = next;
+        debug_assert!(self.has_valid_homes(), "{self:?}");
+    }
+
+    /// Whether each home has a fencing token, as long as any member has one.
+    fn has_valid_homes(&self) -> bool {
+        let is_valid =
+            |home: Home| self.fencing_token(home.member) != 0 && home.epoch <= self.version;
+        self.fencing_tokens.is_empty() || self.shards().all(|(_, home)| is_valid(home))
     }
 
     /// Ends the fencing token of a member that was removed or has closed its database.

@@ -40,6 +40,12 @@ struct Batch {
     has_ended: bool,
 }
 
+impl Batch {
+    fn locks(&self) -> impl Iterator<Item = Lock> {
+        (self.locks.iter()).map(|(id, mode)| Lock::new(self.name.space, *id, *mode))
+    }
+}
+
 /// Where a lock is: the number of its batch, and its index there.
 type Place = (u64, usize);
 
@@ -77,6 +83,22 @@ impl Holdings {
     pub fn keys(&self, name: Name) -> impl Iterator<Item = u64> {
         let batch = self.open.get(&name).map(|number| &self.batches[number]);
         batch.into_iter().flat_map(|b| &b.locks).map(|(id, _)| *id)
+    }
+
+    /// The locks that sessions hold.
+    pub fn all(&self) -> impl Iterator<Item = (Owner, Lock)> {
+        let open = self.open.values().map(|number| &self.batches[number]);
+        open.flat_map(|batch| batch.locks().map(|lock| (batch.name.owner, lock)))
+    }
+
+    /// The locks that the table counts as contested: also those that are withheld, or not swept.
+    pub fn counted(&self) -> impl Iterator<Item = Lock> {
+        self.batches.values().flat_map(Batch::locks)
+    }
+
+    /// The number of those.
+    pub fn len(&self) -> usize {
+        self.batches.values().map(|batch| batch.locks.len()).sum()
     }
 
     /// The number of the locks in a space that members other than this one hold.

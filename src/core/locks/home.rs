@@ -243,6 +243,28 @@ impl Home {
         self.queues.values().flatten()
     }
 
+    /// The locks that requests in the queues are for.
+    pub fn waiting(&self) -> impl Iterator<Item = (Owner, Lock)> {
+        (self.waiters()).flat_map(|w| w.request.locks.iter().map(|lock| (w.owner, *lock)))
+    }
+
+    /// The locks that other members hold here, and those that anybody awaits.
+    pub fn in_use(&self) -> impl Iterator<Item = (Owner, Lock)> {
+        self.holdings.all().chain(self.waiting())
+    }
+
+    /// Asserts that a lock can be granted: no other member holds its key in a conflicting mode.
+    pub fn assert_excludes(&self, table: &Table<'_>, owner: Owner, lock: Lock) {
+        let is_rival = |(mode, holder): &(Mode, Owner)| {
+            holder.member != owner.member && mode.conflicts(lock.mode)
+        };
+        debug_assert_eq!(
+            self.holders(table, lock.key).0.into_iter().find(is_rival),
+            None,
+            "{owner:?} gets {lock:?}"
+        );
+    }
+
     /// Whether a session waits for a lock here.
     pub fn is_queued(&self, owner: Owner) -> bool {
         self.waiters().any(|waiter| waiter.owner == owner)
@@ -276,6 +298,7 @@ impl Home {
     /// Returns whether the session holds the locks from now on.
     fn grant(&mut self, table: &mut Table<'_>, waiter: &Waiter, out: &mut Answers) -> bool {
         let Acquire { locks, keeps, .. } = waiter.request;
+        (locks.iter()).for_each(|lock| self.assert_excludes(table, waiter.owner, *lock));
         let is_remote = waiter.owner.member != self.me;
         let holds = keeps && (is_remote || table.is_asking(waiter.owner.slot, waiter.number));
         for lock in locks.iter().filter(|_| holds) {
@@ -292,6 +315,7 @@ impl Home {
 
     /// Notes a lock of another member, unless its transaction has ended meanwhile.
     pub fn hold(&mut self, table: &mut Table<'_>, owner: Owner, lock: Lock, round: u32) {
+        debug_assert_ne!(owner.member, self.me, "own locks belong in the table");
         match self.ended.get(&owner) {
             Some((ended, gid)) if has_ended(lock.key.space, round, *ended) => {
                 table.note_gid(lock, *gid)

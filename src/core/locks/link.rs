@@ -197,6 +197,10 @@ impl Link {
             }
             message => (message, is_whole),
         };
+        debug_assert!(
+            !matches!(message, Message::Release { .. }) || weight(&message) <= self.budget,
+            "a release takes more than its turn"
+        );
         self.budget = self.budget.saturating_sub(weight(&message));
         Some(Slice {
             version,
@@ -208,6 +212,17 @@ impl Link {
     /// Has all sent again that is not acknowledged.
     pub fn rewind(&mut self) {
         (self.sent, self.in_flight, self.stalled) = (0, 0, 0);
+    }
+
+    /// Asserts that the window counts what is under way, and that only the last message exceeds it.
+    pub fn audit(&self) {
+        let sent = self.unacknowledged.range(..self.sent);
+        let weights = sent.map(|(_, message)| weight(message));
+        assert_eq!(weights.clone().sum::<usize>(), self.in_flight);
+        assert!(
+            weights.rev().skip(1).sum::<usize>() < WINDOW_LOCKS,
+            "the window is overfull"
+        );
     }
 
     pub fn begin_turn(&mut self) {

@@ -175,8 +175,13 @@ impl Loans {
         self.lent.contains(space)
     }
 
+    pub fn lent(&self) -> &[Space] {
+        self.lent.all()
+    }
+
     /// The caller lends at most [`LOANS_MAX`] spaces at a time.
     pub fn lend(&mut self, space: Space) {
+        debug_assert!(!self.is_lent(space), "{space:?} is lent twice");
         self.lent.extend(&[space]);
     }
 
@@ -186,6 +191,10 @@ impl Loans {
 
     /// Returns false if there is no room for the loan.
     pub fn borrow(&mut self, loan: &Loan, words: &mut [u64]) -> bool {
+        debug_assert!(
+            !loan.tables.iter().any(|table| self.is_borrowed(*table)),
+            "a table is borrowed twice"
+        );
         let mut end = self.filters.all().iter().map(|f| f.2).max().unwrap_or(0);
         let has_room = loan.filters.len() <= self.filters.room()
             && end + loan.filter_words() <= words.len()

@@ -261,10 +261,19 @@ impl SharedLockState {
     pub(super) fn lower_remote_lock(&self, Lock { key, mode }: Lock, gid: Gid) {
         let bucket = self.remote_lock_bucket(key.id);
         bucket.last.fetch_max(gid.0, SeqCst);
-        bucket.all.fetch_sub(1, SeqCst);
+        let before = bucket.all.fetch_sub(1, SeqCst);
+        debug_assert!(before > 0, "{key:?} was not raised");
         bucket
             .against_weak
             .fetch_sub(mode.is_against_weak().into(), SeqCst);
+    }
+
+    /// Whether sessions find exactly these remote strong locks in the counts.
+    pub(super) fn counts_exactly(&self, locks: impl Iterator<Item = Lock>) -> bool {
+        let wanted = SharedLockState::default();
+        locks.for_each(|lock| wanted.raise_remote_lock(lock));
+        let counts = |b: &RemoteLockBucket| (b.all.load(SeqCst), b.against_weak.load(SeqCst));
+        (self.remote_locks.iter().map(counts)).eq(wanted.remote_locks.iter().map(counts))
     }
 
     /// Forgets all remote strong locks. Those that ended unseen did so by `gid`.

@@ -1,6 +1,7 @@
 //! The lock manager of a member. It is a part of the coordinator's process, does no I/O, and sees
 //! its server only through [`Server`].
 
+mod audit;
 mod borrowing;
 mod fencing_token;
 mod granting;

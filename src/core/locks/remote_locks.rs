@@ -13,6 +13,7 @@
 use super::frame::Ticket;
 use super::home::Answers;
 use super::key::{Key, Lock, Mode, Owner};
+use super::lock_state::SharedLockState;
 use super::request::{Answer, WaitPolicy};
 use super::server::{Server, Transaction};
 use super::survey::{Edge, LockWait};
@@ -378,6 +379,23 @@ impl RemoteLocks {
             }
             entry.line_up(server, &mut ahead);
         }
+    }
+
+    /// The sessions that hold or await anything here.
+    pub fn owners(&self) -> impl Iterator<Item = Owner> {
+        let holders = self.held.values().flatten().map(|(owner, _)| *owner);
+        holders.chain(self.entries.iter().map(|entry| entry.wait.owner))
+    }
+
+    /// Asserts that sessions see each strong lock that is held or raised, and no other.
+    pub fn audit(&self, lock_state: &SharedLockState) {
+        let held = (self.held.iter())
+            .flat_map(|(&key, holders)| holders.iter().map(move |&(_, mode)| Lock { key, mode }));
+        let raised = self.entries.iter().filter(|entry| entry.is_remote_lock());
+        assert!(
+            lock_state.counts_exactly(held.chain(raised.map(|entry| entry.wait.lock))),
+            "remote strong locks are miscounted: {self:?}"
+        );
     }
 
     pub fn is_empty(&self) -> bool {

@@ -5,6 +5,7 @@
 //! on its home a session just records a key, unless another member has or wants one in its bucket.
 //! A session also just records the keys of a table that its member has borrowed (`loan.rs`).
 
+mod audit;
 mod loans;
 
 use super::job_slots::JobSlots;
@@ -542,6 +543,8 @@ impl Table<'_> {
     }
 
     fn link(&mut self, slot: u32, lock: Lock, is_prefetched: bool) -> &mut Record {
+        debug_assert!(!lock.mode.is_weak(), "{lock:?} is known to the group");
+        debug_assert!(self.fencing_token() != 0, "{lock:?} has no fencing token");
         let lists = &mut self.lists[slot as usize];
         if (lists.rows, lists.prefetch) == (NONE, NONE) {
             lists.spaces = 0;
@@ -605,6 +608,10 @@ impl Table<'_> {
         *last = gid.max(*last);
         let gids = self.space_gids_mut(lock.key.space);
         gids.last = gid.max(gids.last);
+        debug_assert!(
+            self.rivals_see(lock, gid),
+            "a rival of {lock:?} may miss {gid}"
+        );
     }
 
     /// Lets no grant in a space name a lower GID than this.

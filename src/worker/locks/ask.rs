@@ -253,6 +253,10 @@ pub(super) fn ask(
     fencing_token: u64,
     timeout: Option<Duration>,
 ) -> Result<Outcome> {
+    debug_assert!(
+        !may_queue(question) || !with(|s| s.prefetch.is_asked()),
+        "a session waits for {lock:?} while it has prefetched locks"
+    );
     let number = next_number();
     if !begin_asking(number, fencing_token) {
         return Ok(Outcome::Lost);
@@ -280,6 +284,20 @@ pub(super) fn ask(
         give_up();
     }
     outcome
+}
+
+fn may_queue(question: Question) -> bool {
+    match question {
+        Question::Acquire { request, .. } => waits(request.wait_policy),
+        Question::RemoteLock { wait_policy, .. } | Question::Pass { wait_policy, .. } => {
+            waits(wait_policy)
+        }
+        _ => false,
+    }
+}
+
+fn waits(wait_policy: WaitPolicy) -> bool {
+    matches!(wait_policy, WaitPolicy::Wait {} | WaitPolicy::Drain {})
 }
 
 pub(super) fn search_again() -> Duration {
@@ -445,7 +463,7 @@ pub(super) fn patiently(
     wait_policy: WaitPolicy,
     ask: impl Fn(WaitPolicy, Option<Duration>) -> Result<Outcome>,
 ) -> Result<Outcome> {
-    let waits = matches!(wait_policy, WaitPolicy::Wait {} | WaitPolicy::Drain {});
+    let waits = waits(wait_policy);
     let timeout = group_locks::lock_timeout().filter(|_| waits);
     let tries = timeout.is_some() || with(|s| s.prefetch.is_asked());
     if tries && wait_policy == (WaitPolicy::Wait {}) {

@@ -89,21 +89,24 @@ pub fn has_value(sequence: Space) -> bool {
     with_table(|table| table.has_borrowed_value(sequence))
 }
 
-/// Called when a transaction has taken its last lock.
-pub fn end() {
+/// Called when a transaction has taken its last lock. Returns false if the manager can't be told
+/// yet.
+pub fn end() -> bool {
     // A background worker has no requests, so each transaction counts as one.
     if !backend::is_client() {
         TRIPS.set(Trips::NONE);
     }
     with(|s| s.loan_policy.end_transaction());
-    give_back();
+    give_back()
 }
 
-fn give_back() {
+fn give_back() -> bool {
     // If the queue is full, the next call tries again.
-    if !is_borrowing() || send(0, Question::Return {}) {
+    let is_told = !is_borrowing() || send(0, Question::Return {});
+    if is_told {
         with(|s| s.loan_policy.end_borrowing());
     }
+    is_told
 }
 
 /// Called when the client's request is done.

@@ -6,6 +6,7 @@
 
 mod advisory;
 pub mod ask;
+mod audit;
 pub mod catalog_rows;
 mod catalog_uses;
 pub mod catalogs;
@@ -42,7 +43,10 @@ pub fn transaction_ended() {
         }
         s.transaction = Transaction::new();
     });
-    loans::end();
+    let has_returned = loans::end();
+    if cfg!(debug_assertions) && TAKES_PART.get() == Some(true) {
+        audit::transaction_ended(!has_returned);
+    }
 }
 
 /// Gives the locks of a released subtransaction to its parent.
@@ -100,6 +104,11 @@ pub fn leave() {
     with(|s| s.objects.clone())
         .into_iter()
         .for_each(objects::release);
+    if cfg!(debug_assertions) {
+        // A loan that could not be returned ends by itself.
+        audit::transaction_ended(true);
+        audit::objects_are_known();
+    }
     advisory::forget();
     slot().backend_state.withdraw();
     slot().pid.store(0, Ordering::SeqCst);

@@ -6,7 +6,7 @@ use super::ask::{self, Outcome};
 use super::session::{
     Asker, Cover, FENCING_TOKEN_WAIT, await_fencing_token, begin, check_alone, takes_part, with,
 };
-use super::{prefetch, prepared};
+use super::{audit, prefetch, prepared};
 use crate::capture::prepare;
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
@@ -448,6 +448,9 @@ pub fn unlocked_all() {
     slot().only_locks_catalogs.store(0, SeqCst);
     let held = with(|s| Vec::from_iter(s.objects.iter().copied()));
     (held.into_iter().filter(|lock| !is_in_lock_manager(*lock))).for_each(release);
+    if cfg!(debug_assertions) {
+        audit::objects_are_known();
+    }
     slot().backend_state.withdraw();
     ask::flush();
 }

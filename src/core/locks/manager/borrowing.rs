@@ -11,6 +11,7 @@ use crate::locks::frame::Message;
 use crate::locks::key::Space;
 use crate::locks::loan::{Loan, LoanRequest, Return};
 use crate::locks::server::Server;
+use crate::locks::table::Table;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -192,6 +193,18 @@ impl<S: Server> Manager<S> {
             if term.ticks >= TICKS_MAX {
                 self.return_loans();
             }
+        }
+    }
+
+    /// Asserts that all that is borrowed has a term, which ticks will end.
+    pub(super) fn audit_borrowing(&self, table: &Table<'_>) {
+        for space in table.loans().borrowed() {
+            let term = self.borrowing.term.as_ref();
+            assert!(
+                term.is_some_and(|t| t.ticks < TICKS_MAX),
+                "the loan of {space:?} has no end"
+            );
+            assert!(!self.is_home_of(space), "{space:?} is borrowed on its home");
         }
     }
 

@@ -342,6 +342,10 @@ impl<S: Server> Manager<S> {
         });
         let served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
         self.granting.deferred = deferred;
+        debug_assert!(
+            (served.iter()).all(|waiter| self.is_home_of(waiter.request.locks.space())),
+            "a request is not at its home: {served:?}"
+        );
         if !served.is_empty() || self.home.has_work() {
             self.server.with_table(|table| {
                 self.home.serve(table, &mut answers);

@@ -12,6 +12,7 @@ use crate::locks::frame::Message;
 use crate::locks::key::{Held, Key, Owner, Space};
 use crate::locks::loan::{Loan, LoanRequest, Return};
 use crate::locks::server::Server;
+use crate::locks::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -222,6 +223,10 @@ impl<S: Server> Manager<S> {
         loan: &mut Loan,
         mut note: impl FnMut(u64) -> bool,
     ) -> bool {
+        debug_assert!(
+            (self.deferred_keys()).all(|(member, key)| member == borrower || key.space != space),
+            "{space:?} is lent before a request that waits for it"
+        );
         // This member's sessions must take no key between the list and the loan.
         self.server.with_table(|table| {
             // Whoever has the whole relation does not record its keys.
@@ -304,6 +309,34 @@ impl<S: Server> Manager<S> {
                     borrower,
                     ..Lent::default()
                 },
+            );
+        }
+    }
+
+    /// Asserts that each key has one grantor: all that others than its borrower hold or await of a
+    /// table has stayed here.
+    pub(super) fn audit_lending(&self, table: &Table<'_>) {
+        let lent = &self.lending.lent;
+        assert!(
+            lent.keys().eq(table.loans().lent()),
+            "sessions know other loans"
+        );
+        for (space, Lent { borrower, .. }) in lent {
+            assert!(
+                self.is_home_of(*space),
+                "{space:?} is lent away from its home"
+            );
+            assert!(
+                self.links.contains_key(borrower),
+                "{borrower} has outlasted its token"
+            );
+        }
+        let own = table.all(true).map(|(slot, lock)| (self.owner(slot), lock));
+        for (owner, lock) in self.home.in_use().chain(own) {
+            let borrower = self.lending.in_way(owner.member, lock.key);
+            assert_eq!(
+                borrower, None,
+                "{owner:?} has or awaits {lock:?}, which is lent"
             );
         }
     }

@@ -363,6 +363,11 @@ impl<S: Server> Manager<S> {
             if !self.is_current(draw.sequence, version) {
                 continue;
             }
+            debug_assert_eq!(
+                self.lending.borrower(draw.sequence),
+                None,
+                "values are lent"
+            );
             let epoch = self.directory.home(draw.sequence).epoch;
             let count = draw.count.min(PREFETCH_MAX as u32);
             let values =
@@ -408,6 +413,7 @@ impl<S: Server> Manager<S> {
                     grant.changed.push(lock);
                     continue;
                 }
+                self.home.assert_excludes(table, owner, lock);
                 if owner.member != self.me {
                     self.home.hold(table, owner, lock, round);
                 }

@@ -260,6 +260,12 @@ impl<S: Server> Manager<S> {
         if self.promises.awaits_apply() && (is_behind || !has_readers) {
             self.promise_delivered();
         }
+        debug_assert!(
+            self.promises.promised
+                <= visible.max(Gid(self.server.lock_state().must_see.load(SeqCst))),
+            "statements need not see {}, which is promised",
+            self.promises.promised
+        );
         for peer in self.promises.peers.values_mut() {
             while peer
                 .owed

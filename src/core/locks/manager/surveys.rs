@@ -54,6 +54,10 @@ pub(super) struct State {
 }
 
 impl State {
+    fn is_searching(&self) -> bool {
+        (self.open.values()).any(|survey| !matches!(survey.purpose, Purpose::Session(_)))
+    }
+
     pub fn clear(&mut self) {
         *self = State {
             last: self.last,
@@ -68,6 +72,10 @@ impl<S: Server> Manager<S> {
     }
 
     fn survey(&mut self, purpose: Purpose, scope: Scope) {
+        debug_assert!(
+            matches!(purpose, Purpose::Session(_)) || !self.surveys.is_searching(),
+            "two searches could choose two victims of one cycle"
+        );
         self.surveys.last += 1;
         let id = self.surveys.last;
         let awaited: BTreeSet<MemberId> = self.links.keys().copied().chain([self.me]).collect();
@@ -271,8 +279,7 @@ impl<S: Server> Manager<S> {
     }
 
     fn begin_search(&mut self) {
-        let is_search = |survey: &Survey| !matches!(survey.purpose, Purpose::Session(_));
-        if !self.surveys.suspects.is_empty() && !self.surveys.open.values().any(is_search) {
+        if !self.surveys.suspects.is_empty() && !self.surveys.is_searching() {
             let suspects = std::mem::take(&mut self.surveys.suspects);
             self.survey(
                 Purpose::Search(suspects.into_iter().collect()),

@@ -19,6 +19,8 @@ const STEADY_TICKS: u32 = 3;
 const VANISHED_TICKS: u32 = 5;
 /// A member asks for another lease when it has been in step with the group for this many ticks.
 const LEASE_AGAIN_TICKS: u32 = 10;
+/// A build with assertions audits the manager at one of so many ticks.
+const AUDIT_TICKS: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -85,6 +87,9 @@ impl<S: Server> Manager<S> {
         if self.ticks.count.is_multiple_of(MOVE_TICKS) {
             self.move_homes();
         }
+        if cfg!(debug_assertions) && self.ticks.count.is_multiple_of(AUDIT_TICKS) {
+            self.audit();
+        }
     }
 
     /// Tells that the member has opened or closed, which can't wait for the next tick.
@@ -94,6 +99,11 @@ impl<S: Server> Manager<S> {
     }
 
     pub(super) fn order(&mut self, order: Order) {
+        debug_assert!(
+            !matches!(order, Order::Return { .. })
+                || !self.server.lock_state().has_lease.load(Relaxed),
+            "statements rely on a lease that is returned"
+        );
         if self.around.is_open && !self.ticks.sent.contains(&order) {
             self.ticks.sent.push(order);
             self.out.push(Output::Order(order));

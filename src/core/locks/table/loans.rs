@@ -91,6 +91,7 @@ impl Table<'_> {
     }
 
     pub(super) fn link_unreported(&mut self, slot: u32, lock: Lock, is_prefetched: bool) {
+        debug_assert!(self.is_borrowed(lock.key.space), "{lock:?} is not borrowed");
         self.link(slot, lock, is_prefetched).is_unreported = true;
         self.lists[slot as usize].unreported += 1;
         self.head.loans.unreported += 1;
@@ -136,6 +137,10 @@ impl Table<'_> {
                 }
             }
         }
+        debug_assert!(
+            self.lists.iter().all(|lists| lists.unreported == 0),
+            "a return omits locks that are still held"
+        );
         let gid = tables.iter().map(|table| self.last_gid_in(*table)).max();
         Return {
             tables,
