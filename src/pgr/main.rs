@@ -12,7 +12,6 @@ mod environment;
 mod health;
 mod http;
 mod interrupt;
-mod json;
 mod log;
 mod members;
 mod metrics;

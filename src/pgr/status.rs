@@ -1,12 +1,12 @@
 //! `pgr status`: the members as a table or as JSON. The exit code says whether all are sound.
 
-use super::json::Json;
 use super::members::{Entry, Ways};
 use super::report::{Member, Report, cell, time_cell, yes_or_no};
 use super::survey::{Facts, Findings, Survey};
 use local_group::libpq::Connection;
 use local_group::status::{GroupState, group_state};
 use local_group::{LocalGroup, LocalGroupError, Result, Server, indexes, scope};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -29,35 +29,30 @@ pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
     findings.problems.splice(0..0, problems);
     if json {
         let member = |m: &Member| {
-            let fields = [
-                ("member_id", Json::plain(Some(m.id))),
-                ("address", Json::string(&*m.address)),
-                ("connected", Json::plain(Some(m.is_connected))),
-                ("state", Json::string(m.state.as_deref())),
-                ("last_committed_gid", Json::plain(m.last_committed_gid)),
-                ("round_trip_seconds", Json::plain(m.round_trip_seconds)),
-            ];
-            Json::object(
-                fields
-                    .into_iter()
-                    .chain(health_fields(m))
-                    .chain(survey.fields(m.id)),
-            )
+            let own = json!({
+                "member_id": m.id,
+                "address": m.address,
+                "connected": m.is_connected,
+                "state": m.state,
+                "last_committed_gid": m.last_committed_gid,
+                "round_trip_seconds": m.round_trip_seconds,
+            });
+            joined([own, health_fields(m), survey.fields(m.id)])
         };
-        let group = Json::object([
-            ("group", Json::string(&*report.group)),
-            ("database", Json::string(&*report.database)),
-            ("databases", Json::strings(&report.databases)),
-            ("member_id", Json::plain(Some(report.member_id))),
-            ("state", Json::string(&*report.state)),
-            ("failure", Json::string(report.failure.as_deref())),
-            ("leader", Json::plain(report.leader().map(|m| m.id))),
-            ("problems", Json::strings(&findings.problems)),
-            ("notes", Json::strings(&findings.notes)),
-            ("not_replicated", Json::strings(&local)),
-            ("members", Json::array(report.members.iter().map(member))),
-        ]);
-        println!("{group}");
+        let group = json!({
+            "group": report.group,
+            "database": report.database,
+            "databases": report.databases,
+            "member_id": report.member_id,
+            "state": report.state,
+            "failure": report.failure,
+            "leader": report.leader().map(|m| m.id),
+            "problems": findings.problems,
+            "notes": findings.notes,
+            "not_replicated": local,
+            "members": Value::from_iter(report.members.iter().map(member)),
+        });
+        println!("{group:#}");
     } else {
         println!("{}", report.summary());
         print_table(&report.table());
@@ -97,16 +92,25 @@ fn invalid_on_others(ways: &Ways, report: &Report) -> Vec<String> {
     answers.into_values().flatten().flatten().collect()
 }
 
-fn health_fields(m: &Member) -> [(&'static str, Json); 7] {
-    [
-        ("role", Json::string(&*m.role)),
-        ("is_leader", Json::plain(m.is_leader)),
-        ("leader_priority", Json::plain(m.leader_priority)),
-        ("term", Json::plain(m.term)),
-        ("elections", Json::plain(m.elections)),
-        ("lag_seconds", Json::plain(m.lag_seconds)),
-        ("flush_seconds", Json::plain(m.flush_seconds)),
-    ]
+fn health_fields(m: &Member) -> Value {
+    json!({
+        "role": m.role,
+        "is_leader": m.is_leader,
+        "leader_priority": m.leader_priority,
+        "term": m.term,
+        "elections": m.elections,
+        "lag_seconds": m.lag_seconds,
+        "flush_seconds": m.flush_seconds,
+    })
+}
+
+/// One object with the fields of all these.
+fn joined(objects: impl IntoIterator<Item = Value>) -> Value {
+    let fields = objects.into_iter().flat_map(|object| match object {
+        Value::Object(fields) => fields,
+        other => unreachable!("{other} is no object"),
+    });
+    Value::Object(fields.collect())
 }
 
 /// A server of a local group, with its answers or the state that stands for them.
@@ -193,41 +197,40 @@ impl Local<'_> {
         cells
     }
 
-    fn json(&self, survey: &Survey) -> Json {
+    fn json(&self, survey: &Survey) -> Value {
         let state = self
             .said
             .as_ref()
             .map_or_else(|state| state, |(_, g)| &g.state);
-        let mut fields = vec![
-            ("member", Json::plain(Some(self.server.number))),
-            ("port", Json::plain(Some(self.server.port))),
-            ("state", Json::string(&**state)),
-        ];
+        let mut objects = vec![json!({
+            "member": self.server.number,
+            "port": self.server.port,
+            "state": state,
+        })];
         if let Ok((report, g)) = &self.said {
-            let numbers = [
-                ("member_id", g.member.into()),
-                ("last_committed_gid", g.last_committed_gid),
-                ("last_ordered_gid", g.last_ordered_gid),
-                ("apply_queue", g.apply_queue.into()),
-                ("members", g.members.into()),
-                ("voters", g.voters.into()),
-                ("commits", g.commits),
-                ("applied", g.applied),
-                ("certification_failures", g.certification_failures),
-                ("local_victims", g.local_victims),
-                ("helper_errors", g.helper_errors),
-            ];
-            fields.push(("group", Json::string(&*g.group)));
-            fields.push(("database", Json::string(&*g.database)));
-            fields.extend(numbers.map(|(name, number)| (name, Json::plain(Some(number)))));
-            fields.push(("not_replicated", Json::strings(&self.local)));
-            fields.push(("invalid_indexes", Json::strings(&self.invalid)));
-            fields.push(("failure", Json::string(g.failure.as_deref())));
-            fields.push(("round_trip_seconds", Json::plain(Self::round_trip(report))));
-            fields.extend(report.own().into_iter().flat_map(health_fields));
-            fields.extend(survey.fields(report.member_id));
+            objects.push(json!({
+                "group": g.group,
+                "database": g.database,
+                "member_id": g.member,
+                "last_committed_gid": g.last_committed_gid,
+                "last_ordered_gid": g.last_ordered_gid,
+                "apply_queue": g.apply_queue,
+                "members": g.members,
+                "voters": g.voters,
+                "commits": g.commits,
+                "applied": g.applied,
+                "certification_failures": g.certification_failures,
+                "local_victims": g.local_victims,
+                "helper_errors": g.helper_errors,
+                "not_replicated": self.local,
+                "invalid_indexes": self.invalid,
+                "failure": g.failure,
+                "round_trip_seconds": Self::round_trip(report),
+            }));
+            objects.extend(report.own().map(health_fields));
+            objects.push(survey.fields(report.member_id));
         }
-        Json::object(fields)
+        joined(objects)
     }
 }
 
@@ -255,8 +258,8 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
     findings.problems.splice(0..0, problems);
     if json {
         println!(
-            "{}",
-            Json::array(members.iter().map(|member| member.json(&survey)))
+            "{:#}",
+            Value::from_iter(members.iter().map(|member| member.json(&survey)))
         );
         (findings.problems.iter()).for_each(|problem| eprintln!("{problem}"));
     } else {

@@ -13,11 +13,11 @@ pub use disk::Disk;
 pub use facts::{Archiving, Facts};
 pub use findings::Findings;
 
-use crate::json::Json;
 use crate::members::Ways;
 use crate::report::{Report, cell};
 use crate::target::Answer;
 use local_group::libpq::Connection;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -76,39 +76,23 @@ impl Survey {
     }
 
     /// More fields for a member's object. They are null if it has not answered.
-    pub fn fields(&self, id: u16) -> [(&'static str, Json); 8] {
+    pub fn fields(&self, id: u16) -> Value {
         let facts = self.0.get(&id).and_then(|facts| facts.as_ref().ok());
-        let slots = |facts: &Facts| {
-            Json::array(facts.slots.iter().map(|slot| {
-                Json::object([
-                    ("name", Json::string(&*slot.name)),
-                    ("lost", Json::plain(Some(slot.is_lost))),
-                    ("idle", Json::plain(Some(slot.is_idle))),
-                ])
-            }))
-        };
-        let pending = |facts: &Facts| Json::strings(&facts.configuration.pending_restart);
-        [
-            ("release", Json::string(facts.map(|f| &*f.release))),
-            ("pending_restart", Json::plain(facts.map(pending))),
-            ("archiving", Json::string(facts.map(|f| f.archiving.name()))),
-            (
-                "backups",
-                Json::string(facts.and_then(|f| f.backups.state.name())),
-            ),
-            (
-                "last_backup_timestamp",
-                Json::plain(facts.and_then(|f| f.backups.last)),
-            ),
-            (
-                "free_disk_bytes",
-                Json::plain(facts.and_then(|f| f.disk).map(|disk| disk.free)),
-            ),
-            (
-                "clock_offset_seconds",
-                Json::plain(facts.map(|f| f.clock.offset)),
-            ),
-            ("slots", Json::plain(facts.map(slots))),
-        ]
+        let slots =
+            |facts: &Facts| {
+                Value::from_iter(facts.slots.iter().map(
+                    |slot| json!({"name": slot.name, "lost": slot.is_lost, "idle": slot.is_idle}),
+                ))
+            };
+        json!({
+            "release": facts.map(|f| &f.release),
+            "pending_restart": facts.map(|f| &f.configuration.pending_restart),
+            "archiving": facts.map(|f| f.archiving.name()),
+            "backups": facts.and_then(|f| f.backups.state.name()),
+            "last_backup_timestamp": facts.and_then(|f| f.backups.last),
+            "free_disk_bytes": facts.and_then(|f| f.disk).map(|disk| disk.free),
+            "clock_offset_seconds": facts.map(|f| f.clock.offset),
+            "slots": facts.map(slots),
+        })
     }
 }
