@@ -35,6 +35,7 @@ impl Server {
         let running = self.running.as_mut()?;
         let mut context = session::Context {
             now: ctx.clock.get(),
+            site: self.site,
             machine: &running.machine,
             habits: ctx.scenario.locking.as_ref()?,
             plant: ctx.scenario.plant,

@@ -355,6 +355,7 @@ fn plants_in_locks_are_caught() {
         (Plant::ReturnWithoutLocks, "both hold", 1),
         (Plant::ReturnWithoutGid, "does not see", 123),
         (Plant::ReturnsUsedValue, "goes back", 2),
+        (Plant::RefusesFreeLocks, "without a rival", 1),
     ] {
         // A plant may first show by another symptom.
         let shows = |seed: &u64| {

@@ -88,6 +88,8 @@ pub enum Plant {
     ReturnWithoutGid,
     /// A borrower returns a value that a session has got.
     ReturnsUsedValue,
+    /// A home answers "busy" to each request that does not wait.
+    RefusesFreeLocks,
 }
 
 /// The kind of group that a seed runs.

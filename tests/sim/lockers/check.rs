@@ -3,6 +3,7 @@
 
 use super::changeset::Changeset;
 use super::reference::Reference;
+use super::rivals::Rivals;
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
 use pgr_core::locks::directory::{Directory, Order};
@@ -41,6 +42,7 @@ pub struct Checker {
     /// Highest GID whose client was told of its commit.
     pub acknowledged: Gid,
     values: BTreeMap<Space, BTreeSet<i64>>,
+    pub rivals: Rivals,
 }
 
 impl Checker {

@@ -7,6 +7,7 @@ pub mod habits;
 pub mod loans;
 mod maintenance_workers;
 mod reference;
+mod rivals;
 pub mod session;
 
 use maintenance_workers::MaintenanceWorkers;

@@ -7,6 +7,7 @@ use super::changeset::{Changeset, Grain, RowUse};
 use super::check::Checker;
 use super::habits::Habits;
 use super::maintenance_workers::ENDLESS;
+use super::rivals::Wanted;
 use crate::scenario::Plant;
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::ids::Gid;
@@ -29,6 +30,7 @@ pub const SEQUENCE: Space = Space(30, 7);
 /// What a session can reach in one step.
 pub struct Context<'a> {
     pub now: u64,
+    pub site: usize,
     pub machine: &'a Machine,
     pub habits: &'a Habits,
     pub plant: Plant,
@@ -93,6 +95,8 @@ pub struct Session {
     /// That of its last question or changeset.
     pub number: u64,
     asked_at: u64,
+    /// When it sent its last question. A search for deadlocks does not change that.
+    sent_at: u64,
     pub answer: Option<(u64, Answer)>,
     pub grant: Option<(u64, Grant)>,
     /// The GID of its prefetched locks.
@@ -115,6 +119,7 @@ impl Session {
             held: None,
             number: 0,
             asked_at: 0,
+            sent_at: 0,
             answer: None,
             grant: None,
             prefetched_gid: Gid::ZERO,
@@ -141,11 +146,15 @@ impl Session {
     }
 
     fn ask(&mut self, c: &mut Context<'_>, question: Question) {
-        (self.number, self.asked_at) = (self.number + 1, c.now);
+        (self.number, self.asked_at, self.sent_at) = (self.number + 1, c.now, c.now);
         let (slot, number) = (self.slot as u32, self.number);
         c.machine.with_table(|table| table.set_asking(slot, number));
         c.told
             .push(Message::Question(Ticket { slot, number }, question));
+    }
+
+    fn wants(&self, c: &mut Context<'_>, wanted: Wanted) {
+        c.check.rivals.wants((c.site, self.slot), wanted);
     }
 
     fn answer(&mut self) -> Option<Answer> {
@@ -247,6 +256,7 @@ impl Session {
     }
 
     fn begin(&mut self, c: &mut Context<'_>, may_begin: bool) {
+        c.check.rivals.ends((c.site, self.slot), c.now);
         let lock_state = &c.machine.lock_state;
         if let Some(promised) = lock_state.fresh_from(c.machine.now()) {
             let (seen, needed) = (promised.max(c.machine.visible()), c.check.acknowledged);
@@ -313,6 +323,7 @@ impl Session {
         if self.local(c, |local| local.held.iter().any(|(held, _)| *held == lock)) {
             return;
         }
+        self.wants(c, Wanted::One(lock));
         if lock.mode.is_weak() {
             let unannounced = (c.plant == Plant::NoAnnouncement).then_some(Gid::ZERO);
             match unannounced.or_else(|| {
@@ -346,6 +357,7 @@ impl Session {
             true => {
                 c.check.count("overflow");
                 self.plan.push(lock);
+                self.wants(c, Wanted::One(whole));
                 whole
             }
             false => lock,
@@ -408,7 +420,12 @@ impl Session {
     }
 
     fn wait(&mut self, c: &mut Context<'_>, lock: Lock, question: Question, first: Gid) {
-        let why = match (self.answer(), question) {
+        let is_tried = matches!(question, Question::Acquire { request, .. } if request.wait_policy == WaitPolicy::Try {});
+        let refuses = is_tried && c.plant == Plant::RefusesFreeLocks;
+        let answer = self
+            .answer()
+            .map(|answer| if refuses { Answer::Busy {} } else { answer });
+        let why = match (answer, question) {
             (Some(Answer::Granted { gid }), Question::Acquire { request, .. }) => {
                 return self.granted(c, lock, request.wait_policy, gid);
             }
@@ -420,7 +437,18 @@ impl Session {
                 "deadlock"
             }
             (Some(Answer::Again {}), _) => "again",
-            (Some(_), _) => "busy",
+            (Some(_), _) => {
+                // After a fault, a home keeps the locks of members that it does not hear.
+                let has_rival = c
+                    .check
+                    .rivals
+                    .has_any((c.site, self.slot), lock, self.sent_at);
+                assert!(
+                    has_rival || c.habits.has_faults,
+                    "{lock:?} is busy without a rival"
+                );
+                "busy"
+            }
             (None, _) if c.rng.per_mille(c.habits.cancelling) => "cancel",
             (None, _) => return self.search(c, self.number),
         };

@@ -1,6 +1,7 @@
 //! A session asks for the locks of its transaction at once, as `src/worker/locks/prefetch.rs` does.
 
 use super::{Context, Message, SEQUENCE, Session, State, choose, remote_lock};
+use crate::lockers::rivals::Wanted;
 use crate::scenario::Plant;
 use pgr_core::ids::Gid;
 use pgr_core::locks::ahead::{Ahead, Choice, Draw, SerialKey};
@@ -41,6 +42,10 @@ impl Session {
                 after: Gid::ZERO,
                 key: Some(SERIAL),
             });
+        }
+        let locks = request.locks.iter().map(|lock| Wanted::One(*lock));
+        for wanted in locks.chain(request.draws.iter().map(|_| Wanted::Serials)) {
+            self.wants(c, wanted);
         }
         self.prefetched_gid = self.prefetch_borrowed(c, &mut request);
         self.number += 1;
