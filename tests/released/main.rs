@@ -36,6 +36,10 @@ struct Release {
     is_whole_server: bool,
     /// Whether its statements send their locks with their changesets (`stamps.rs`).
     rides: bool,
+    /// Whether clients without BEGIN wait for each other, and so need no retry (`counters.rs`).
+    never_retries: bool,
+    /// Whether it knows ALTER SYSTEM ... FOR GROUP.
+    configures_group: bool,
     /// Whether it has the database `ids`, with group ids.
     has_group_ids: bool,
     /// Schema changes of its objects. One of them creates the table `later`.
@@ -48,6 +52,8 @@ const RELEASE_0_1_0: Release = Release {
     acknowledged: ("acknowledged", "who"),
     is_whole_server: false,
     rides: false,
+    never_retries: false,
+    configures_group: false,
     has_group_ids: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
@@ -67,6 +73,8 @@ const RELEASE_0_2_0: Release = Release {
     acknowledged: ("ack", "w"),
     is_whole_server: false,
     rides: false,
+    never_retries: false,
+    configures_group: false,
     has_group_ids: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
@@ -86,6 +94,8 @@ const RELEASE_0_3_0: Release = Release {
     acknowledged: ("written", "writer"),
     is_whole_server: true,
     rides: false,
+    never_retries: false,
+    configures_group: false,
     has_group_ids: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY)",
@@ -97,8 +107,16 @@ const RELEASE_0_3_0: Release = Release {
 const RELEASE_0_4_0: Release = Release {
     name: "0.4.0",
     rides: true,
+    never_retries: true,
     has_group_ids: true,
     ..RELEASE_0_3_0
+};
+
+const RELEASE_0_5_0: Release = Release {
+    name: "0.5.0",
+    rides: false,
+    configures_group: true,
+    ..RELEASE_0_4_0
 };
 
 #[test]
@@ -136,6 +154,11 @@ fn what_0_3_0_stored_opens_and_goes_on() {
 #[test]
 fn what_0_4_0_stored_opens_and_goes_on() {
     whole_server_opens_and_goes_on(&RELEASE_0_4_0);
+}
+
+#[test]
+fn what_0_5_0_stored_opens_and_goes_on() {
+    whole_server_opens_and_goes_on(&RELEASE_0_5_0);
 }
 
 fn whole_server_opens_and_goes_on(release: &Release) {

@@ -2,8 +2,8 @@
 
 use crate::counters::Counters;
 use crate::{
-    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, Release, creates_later_views,
-    finishes_what_was_open, keeps_group_ids, open, stamps,
+    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, Release,
+    creates_later_views, finishes_what_was_open, keeps_group_ids, open, stamps,
 };
 use local_group::Server;
 use local_group::group::{query_one, reachable_programs};
@@ -78,6 +78,24 @@ fn a_group_of_0_4_0_is_upgraded_under_load() {
     is_upgraded_under_load(&RELEASE_0_4_0);
 }
 
+#[test]
+#[ignore = "scripts/build-release makes the programs that it needs"]
+fn a_group_of_0_5_0_is_upgraded_under_load() {
+    is_upgraded_under_load(&RELEASE_0_5_0);
+}
+
+/// With members of both releases, the group's settings change only if the earlier one knows them.
+fn configures_or_refuses(group: &TestGroup, release: &Release) {
+    let sql = "ALTER SYSTEM SET work_mem = '6MB' FOR GROUP";
+    if !release.configures_group {
+        let why = support::assert_refused(&mut group.client(1), sql);
+        return assert!(why.contains("runs a release that can't"), "{why}");
+    }
+    group.execute(1, sql);
+    let has_it = "SELECT count(*) FROM pg_settings WHERE name = 'work_mem' AND setting = '6144'";
+    (group.servers.iter()).for_each(|server| group.await_value(server, has_it, 1));
+}
+
 /// Each member does what the releases certify, lock or tell each other in different ways.
 fn members_work_together(group: &TestGroup) {
     for number in 1..=3 {
@@ -126,7 +144,7 @@ fn is_upgraded_under_load(release: &Release) {
     let new = new.unwrap_or_else(|e| panic!("{e}"));
     let last: Vec<AtomicI32> = (0..WRITERS).map(|_| AtomicI32::new(0)).collect();
     let stop = AtomicBool::new(false);
-    let counters = release.rides.then(|| Counters::create(&group));
+    let counters = release.never_retries.then(|| Counters::create(&group));
     let timelines = Vec::from_iter(servers.iter().map(timeline));
     let go_on = |group: &TestGroup| {
         all_go_on(&last);
@@ -155,11 +173,12 @@ fn is_upgraded_under_load(release: &Release) {
             group.start(number);
             go_on(&group);
             if number == 1 {
-                let sql = "ALTER SYSTEM SET work_mem = '5MB' FOR GROUP";
-                let why = support::assert_refused(&mut group.client(1), sql);
-                assert!(why.contains("runs a release that can't"), "{why}");
+                configures_or_refuses(&group, release);
             }
-            if let Some(counters) = counters.as_ref().filter(|_| number == stamps::NEW) {
+            if let Some(counters) = counters
+                .as_ref()
+                .filter(|_| release.rides && number == stamps::NEW)
+            {
                 stamps::riders_meet_both_releases(&group, counters);
             }
             if release.is_whole_server {
