@@ -1,11 +1,15 @@
 //! pgbench and other loads on all members at the same time.
 
 use local_group::server::wait_for;
+use std::collections::BTreeSet;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use support::{Stop, TIMEOUT, TestGroup, group, group_with, options, scale, until_committed};
+use support::{
+    Stop, TIMEOUT, TestGroup, group, group_with, options, scale, serialization, until_committed,
+};
 
-/// pgbench on each of the given members at once; every client must end well.
+/// pgbench on each of the given members at once; every client must end well. It retries only
+/// what a fault explains.
 pub fn pgbench(group: &TestGroup, members: &[usize], seconds: u32, arguments: &[&str]) {
     let children: Vec<_> = members
         .iter()
@@ -18,6 +22,7 @@ pub fn pgbench(group: &TestGroup, members: &[usize], seconds: u32, arguments: &[
                     "-T",
                     &seconds.to_string(),
                     "--max-tries=0",
+                    "--verbose-errors",
                     "-h",
                     "127.0.0.1",
                     "-U",
@@ -49,6 +54,11 @@ pub fn pgbench(group: &TestGroup, members: &[usize], seconds: u32, arguments: &[
             !text.contains("number of transactions actually processed: 0"),
             "pgbench on member {number} did nothing: {text}"
         );
+        let errors = text.lines().filter_map(|line| line.split_once("ERROR:  "));
+        for message in BTreeSet::from_iter(errors.map(|(_, message)| message)) {
+            let verdict = serialization::judge(message, number, &group.dir);
+            verdict.unwrap_or_else(|fault| panic!("pgbench: {fault}: {message}"));
+        }
     }
 }
 

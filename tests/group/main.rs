@@ -30,6 +30,7 @@ mod held;
 mod index_builds;
 mod index_entries;
 mod join_command;
+mod judges;
 mod large;
 mod large_objects;
 mod leader;

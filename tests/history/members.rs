@@ -106,11 +106,9 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            for server in &self.servers {
-                let tail = server.log_tail(60);
-                eprintln!("--- log of member {} ---\n{tail}", server.number);
-            }
+        let incidents = support::incidents::judge(self);
+        if std::thread::panicking() || incidents.is_err() {
+            support::show_logs(self);
         }
         self.1 = None;
         let purged = self.stop_all(StopMode::Immediate).is_ok()
@@ -118,5 +116,6 @@ impl Drop for Group {
         if !purged {
             eprintln!("left behind: {}", self.dir.display());
         }
+        support::fail_on(incidents);
     }
 }

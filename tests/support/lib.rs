@@ -4,15 +4,19 @@
 pub mod archive;
 pub mod away;
 pub mod daemons;
+pub mod incidents;
 pub mod installed;
 pub mod machine;
 mod ports;
 pub mod rng;
+pub mod serialization;
 mod shared;
 pub mod stock;
 pub mod storms;
 pub mod wanted;
 
+pub use incidents::Incident;
+pub use serialization::{is_serialization_failure, until_committed};
 pub use shared::share_group;
 
 use bytes::Bytes;
@@ -139,40 +143,40 @@ impl Drop for TestGroup {
         let Some(group) = self.group.take() else {
             return;
         };
-        if std::thread::panicking() {
-            for server in &group.servers {
-                // A crash may lie far before the end. The runner shows lines with "panicked".
-                let log = std::fs::read_to_string(&server.log).unwrap_or_default();
-                let is_crash = |line: &&str| {
-                    ["TRAP:", "PANIC:", "panic at"]
-                        .iter()
-                        .any(|word| line.contains(word))
-                };
-                for line in log.lines().filter(is_crash).take(3) {
-                    eprintln!("member {} panicked: {line}", server.number);
-                }
-            }
-            for server in &group.servers {
-                eprintln!(
-                    "--- log of member {} ---\n{}",
-                    server.number,
-                    server.log_tail(60)
-                );
+        let incidents = incidents::judge(&group);
+        if std::thread::panicking() || incidents.is_err() {
+            self.baseline = None;
+            show_logs(&group);
+            if std::env::var_os("PGR_TEST_KEEP").is_some() {
+                eprintln!("kept: {}", group.dir.display());
+                let _ = group.stop_all(local_group::server::StopMode::Immediate);
+                return fail_on(incidents);
             }
         }
-        if std::env::var_os("PGR_TEST_KEEP").is_some() && std::thread::panicking() {
-            eprintln!("kept: {}", group.dir.display());
-            let _ = group.stop_all(local_group::server::StopMode::Immediate);
-            return;
-        }
-        let baseline = self.baseline.take().filter(|_| !std::thread::panicking());
-        if baseline.is_some_and(|baseline| shared::keep(&group, baseline)) {
-            return;
-        }
+        let is_shared =
+            (self.baseline.take()).is_some_and(|baseline| shared::keep(&group, baseline));
         let dir = group.dir.clone();
-        if let Err(error) = group.purge() {
+        if !is_shared && let Err(error) = group.purge() {
             eprintln!("cleaning up {}: {error}", dir.display());
         }
+        fail_on(incidents);
+    }
+}
+
+/// Prints the end of each member's log.
+pub fn show_logs(group: &LocalGroup) {
+    for server in &group.servers {
+        let tail = server.log_tail(60);
+        eprintln!("--- log of member {} ---\n{tail}", server.number);
+    }
+}
+
+/// Fails a test from a destructor. If it has failed already, this only adds what may be the cause.
+pub fn fail_on(verdict: Result<(), String>) {
+    match verdict {
+        Err(fault) if std::thread::panicking() => eprintln!("{fault}"),
+        Err(fault) => panic!("{fault}"),
+        Ok(()) => {}
     }
 }
 
@@ -442,6 +446,16 @@ impl TestGroup {
         report.rows
     }
 
+    /// Allows a member these incidents. Any other one fails the test when the group is dropped.
+    pub fn declare(&self, number: usize, incidents: &[Incident]) {
+        incidents::declare(&self.server(number), incidents);
+    }
+
+    /// The same for all members, if the test does not choose which one is hit.
+    pub fn declare_for_all(&self, incidents: &[Incident]) {
+        (self.servers.iter()).for_each(|server| incidents::declare(server, incidents));
+    }
+
     /// For a test whose sessions leave the defaults, or whose triggers run in helpers.
     pub fn allow_blockers(&self) {
         self.keeps_rule.store(false, Ordering::Relaxed);
@@ -546,8 +560,11 @@ fn await_answer(server: &Server, connect: impl Fn() -> Option<Client>, sql: &str
     );
 }
 
-/// Waits until a server has this state.
+/// Waits until a server has this state. A wait for `failed` declares that incident.
 pub fn await_state(server: &Server, wanted: &str) -> status::GroupState {
+    if wanted == "failed" {
+        incidents::declare(server, &[Incident::Failure]);
+    }
     let state = local_group::server::wait_for(TIMEOUT, || {
         status::group_state(server)
             .ok()
@@ -590,34 +607,6 @@ pub fn assert_refused(client: &mut Client, sql: &str) -> String {
     refusal.detail().unwrap_or_default().to_owned()
 }
 
-/// Whether an error is a serialization failure, which a client answers by trying again.
-pub fn is_serialization_failure(error: &Error) -> bool {
-    error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE)
-}
-
-/// Runs a transaction until it commits; each conflict must be a clean 40001. Returns the retries.
-pub fn until_committed(
-    client: &mut Client,
-    mut work: impl FnMut(&mut postgres::Transaction<'_>) -> Result<(), Error>,
-) -> Result<u32, Error> {
-    let mut retries = 0;
-    loop {
-        let outcome = client.transaction().and_then(|mut t| {
-            work(&mut t)?;
-            t.commit()
-        });
-        match outcome {
-            Ok(()) => return Ok(retries),
-            // An abort that meets the very start of COMMIT leaves the block open, as a cancel does.
-            Err(e) if is_serialization_failure(&e) => {
-                retries += 1;
-                client.batch_execute("ROLLBACK")?;
-            }
-            Err(e) => return Err(e),
-        }
-    }
-}
-
 impl TestGroup {
     /// Has each member copy another one, if its own data can't be used any more.
     pub fn name_providers(&self) {
@@ -632,8 +621,10 @@ impl TestGroup {
         }
     }
 
-    /// Waits until a server has replaced its data, and is back as member `number`.
+    /// Waits until a server has replaced its data, and is back as member `number`. That declares
+    /// the resync, and the failure that has led to it.
     pub fn await_resync(&self, server: &Server, number: i32) {
+        incidents::declare(server, &[Incident::Failure, Incident::Resync]);
         self.allow_lost_locks();
         let is_new = || {
             let state = status::group_state(server).ok()?;

@@ -3,6 +3,7 @@
 //! Each test gets a new database `app`. A group is handed on only if its test has passed, and has
 //! left nothing but databases and roles, which are dropped.
 
+use super::incidents::has_declarations;
 use super::watch;
 use local_group::group::{Beginning, quote};
 use local_group::{LocalGroup, UpOptions};
@@ -92,7 +93,7 @@ pub(crate) fn take(options: &UpOptions) -> Option<(LocalGroup, Baseline)> {
 
 /// Keeps a group for a later test. Returns false if the caller must remove it.
 pub(crate) fn keep(group: &LocalGroup, baseline: Baseline) -> bool {
-    if empty(group).is_err() {
+    if group.servers.iter().any(has_declarations) || empty(group).is_err() {
         return false;
     }
     let script = r#"read -r _; kill -QUIT "$@"; for pid; do tail -s 0.05 --pid="$pid" -f /dev/null; done; rm -rf "$0""#;

@@ -36,6 +36,9 @@ pub enum StopMode {
     Immediate,
 }
 
+/// What [`Server::kill`] writes into the log, which would otherwise just break off.
+pub const KILLED: &str = "pgr: all processes of this server were killed";
+
 const COPYING: &str = "copying what initdb made";
 
 impl Server {
@@ -266,7 +269,19 @@ impl Server {
             }
             pause_briefly();
         }
-        Ok(())
+        self.note(KILLED)
+    }
+
+    /// Adds a line to the server's log.
+    pub fn note(&self, line: &str) -> Result<()> {
+        use std::io::Write;
+        let log = std::fs::File::options()
+            .append(true)
+            .create(true)
+            .open(&self.log);
+        log.and_then(|mut log| log.write_all(format!("{line}\n").as_bytes()))
+            .map_err(|e| LocalGroupError::on(self, "writing its log", e))?;
+        self.account.own(&self.log)
     }
 
     /// Pauses (SIGSTOP) or continues (SIGCONT) every process of the server.

@@ -1,16 +1,7 @@
-//! When READ COMMITTED may fail with 40001.
+//! Judges the 40001s of READ COMMITTED, round by round.
 
 use postgres::error::DbError;
-use support::TestGroup;
-
-/// What one server says, too, if a row that it has waited for has left its partition.
-const MOVED: &str = "was already moved to another partition due to concurrent update";
-/// What the transactions of a member without locks get: when they find that out, or from a helper
-/// in whose way they are (docs/locks.md).
-const WITHOUT_LOCKS: [&str; 2] = [
-    "could not serialize access due to lost locks",
-    "could not serialize access due to concurrent update on another member",
-];
+use support::{TestGroup, serialization};
 
 /// A 40001 at READ COMMITTED.
 pub struct Failure {
@@ -38,12 +29,8 @@ impl Judge {
             news += &String::from_utf8_lossy(&log[lengths[0]..]);
             *lengths = [lengths[1], log.len()];
         }
-        let is_documented = |failure: &Failure| {
-            let (message, member) = (failure.error.message(), failure.member);
-            message.ends_with(MOVED)
-                || WITHOUT_LOCKS.contains(&message)
-                    && news.contains(&format!("member {member} has lost its locks"))
-        };
+        let is_documented =
+            |f: &Failure| serialization::is_documented(f.error.message(), f.member, &news);
         let mut faults = String::new();
         for failure in failures.iter().filter(|failure| !is_documented(failure)) {
             faults += &format!(

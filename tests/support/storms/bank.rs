@@ -21,6 +21,13 @@ enum Way {
     Snapshot,
 }
 
+impl Way {
+    /// The two tellers of a member go different ways.
+    fn of(teller: usize) -> Way {
+        [Way::Server, Way::Locks, Way::Snapshot][(teller + teller / 3) % 3]
+    }
+}
+
 /// What one teller moves next.
 struct Order {
     debit: i32,
@@ -42,15 +49,17 @@ impl Storm for Bank {
         format!("INSERT INTO account SELECT i, {OPENING} FROM generate_series(1, {ACCOUNTS}) i")
     }
 
+    fn is_read_committed(&self, session: usize) -> bool {
+        !matches!(Way::of(session), Way::Snapshot)
+    }
+
     fn expected(&self) -> &'static [SqlState] {
         &[SqlState::T_R_DEADLOCK_DETECTED]
     }
 
     fn transact(&self, session: &mut Session) -> Result<bool, Error> {
         let order = Order::next(session);
-        // Both tellers of a member in a way that the other one does not go, too.
-        let way =
-            [Way::Server, Way::Locks, Way::Snapshot][(session.number + session.number / 3) % 3];
+        let way = Way::of(session.number);
         let level = match way {
             Way::Server | Way::Locks => IsolationLevel::ReadCommitted,
             Way::Snapshot => IsolationLevel::RepeatableRead,

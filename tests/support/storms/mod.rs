@@ -18,6 +18,7 @@ pub use session::Sessions;
 pub use unique::Unique;
 
 use crate::rng::Rng;
+use crate::serialization;
 use local_group::{LocalGroup, Server, status, verify};
 use postgres::error::SqlState;
 use postgres::{Client, Error, IsolationLevel, Transaction};
@@ -41,6 +42,12 @@ pub trait Storm: Sync {
 
     /// The rows to begin with.
     fn rows(&self) -> String;
+
+    /// Whether the transactions of the session with this number are at READ COMMITTED, where a
+    /// 40001 takes a fault.
+    fn is_read_committed(&self, _session: usize) -> bool {
+        true
+    }
 
     /// SQLSTATEs that a client has to expect, beside 40001.
     fn expected(&self) -> &'static [SqlState] {
@@ -271,6 +278,9 @@ fn write(
             .client
             .batch_execute("ROLLBACK")
             .map_err(|e| format!("session {number}: ROLLBACK: {e:?}"))?;
+        if serialization::is_serialization_failure(&error) && storm.is_read_committed(number) {
+            serialization::judge_session(&mut session.client, &error)?;
+        }
     }
     tally.committed = session.commits;
     Ok(tally)

@@ -29,6 +29,10 @@ impl Storm for Ring {
         &[SqlState::T_R_DEADLOCK_DETECTED]
     }
 
+    fn is_read_committed(&self, _session: usize) -> bool {
+        false
+    }
+
     fn transact(&self, session: &mut Session) -> Result<bool, Error> {
         let (ring, place) = (1 + session.below(RINGS), session.below(3));
         let next = (place + 1) % 3;

@@ -1,0 +1,200 @@
+//! A test fails if one of its servers has had an incident that the test has not declared. A group
+//! heals itself, so a crash or a resync would otherwise pass unseen.
+//!
+//! The judge reads only a server's log. Declarations are lines of that log, too. A test that stops,
+//! kills or starts a server has declared that by doing it.
+
+use local_group::server::KILLED;
+use local_group::{LocalGroup, Server};
+use std::path::{Path, PathBuf};
+
+/// What a server does by itself when something has gone wrong.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Incident {
+    /// A process dies, and takes the others with it.
+    Crash,
+    /// The coordinator ends while its server goes on.
+    Restart,
+    /// The member takes a new copy, or joins again as a new member.
+    Resync,
+    /// The member goes into the state `failed`.
+    Failure,
+}
+
+const DECLARES: &str = "the test declares: ";
+
+/// What no test can declare: a failed assertion of C or Rust, and a segmentation fault.
+const BUGS: [&str; 3] = [
+    "TRAP: ",
+    "postgres_r: panic at ",
+    "terminated by signal 11:",
+];
+
+const SIGNS: [(&str, Incident); 6] = [
+    ("PANIC: ", Incident::Crash),
+    ("taking a new copy from member", Incident::Resync),
+    ("joins its replication group again", Incident::Resync),
+    (
+        "takes no part in its replication group: ",
+        Incident::Failure,
+    ),
+    (
+        "takes no further part in its replication group: ",
+        Incident::Failure,
+    ),
+    ("closes its database, and goes on voting", Incident::Failure),
+];
+
+/// Allows a server these incidents, before and after the call.
+pub fn declare(server: &Server, incidents: &[Incident]) {
+    for incident in incidents {
+        let noted = server.note(&format!("{DECLARES}{incident:?}"));
+        noted.unwrap_or_else(|e| panic!("{e}"));
+    }
+}
+
+/// Whether a test has declared any incident of this server.
+pub(crate) fn has_declarations(server: &Server) -> bool {
+    read(&server.log).contains(DECLARES)
+}
+
+/// What a log has said of its postmaster so far.
+#[derive(Default)]
+struct Postmaster {
+    is_up: bool,
+    is_stopping: bool,
+    /// The crash restart that comes next is the one by which a resync ends.
+    swaps_data: bool,
+}
+
+impl Postmaster {
+    fn read(&mut self, line: &str) -> Option<Incident> {
+        let says = |words| line.contains(words);
+        if says("LOG:  starting PostgreSQL") {
+            let before = std::mem::take(self);
+            self.is_up = true;
+            return before.is_up.then_some(Incident::Crash);
+        } else if says("database system is shut down") || says(KILLED) {
+            self.is_up = false;
+        } else if says("LOG:  received ") && says(" shutdown request") {
+            self.is_stopping = true;
+        } else if says("the server restarts with a new copy of its data") {
+            self.swaps_data = true;
+            return Some(Incident::Resync);
+        } else if says("terminating any other active server processes") {
+            return (!std::mem::take(&mut self.swaps_data)).then_some(Incident::Crash);
+        } else if says("worker \"replication coordinator\"") && says("exited with exit code 1") {
+            return (!self.is_stopping).then_some(Incident::Restart);
+        }
+        let sign = SIGNS.iter().find(|(words, _)| line.contains(words));
+        sign.map(|(_, incident)| *incident)
+    }
+}
+
+/// The first line for each kind of incident that a log has not declared, and for each bug.
+/// `is_gone` says that the server is known not to run.
+pub fn undeclared(log: &str, is_gone: bool) -> Vec<String> {
+    let (mut postmaster, mut seen, mut found) = (Postmaster::default(), Vec::new(), Vec::new());
+    let mut is_new = |incident: Incident| {
+        let is_first = !seen.contains(&incident);
+        seen.extend(is_first.then_some(incident));
+        is_first && !log.contains(&format!("{DECLARES}{incident:?}"))
+    };
+    for line in log.lines() {
+        if BUGS.iter().any(|words| line.contains(words)) {
+            found.push(format!("a bug: {line}"));
+        } else if let Some(incident) = postmaster.read(line).filter(|one| is_new(*one)) {
+            found.push(format!("{incident:?}: {line}"));
+        }
+    }
+    if is_gone && postmaster.is_up && is_new(Incident::Crash) {
+        found.push("Crash: the server is gone, and nobody has stopped it".into());
+    }
+    found
+}
+
+/// A log, or nothing if there is none. It may have statements in any encoding.
+pub fn read(log: &Path) -> String {
+    String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()).into_owned()
+}
+
+/// The logs in the folder of a group: those of its members, and of other servers of the test.
+pub(crate) fn logs(dir: &Path) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut logs = Vec::from_iter(files.map(|file| file.path()));
+    logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    logs.sort();
+    logs
+}
+
+/// Fails if a server in the folder of a group has had an incident that was not declared.
+pub fn judge(group: &LocalGroup) -> Result<(), String> {
+    let mut faults = String::new();
+    for log in logs(&group.dir) {
+        // A server that shuts down removes its PID file just before it says that it has.
+        let is_gone = |server: &Server| {
+            server.log == log
+                && server.data.join("postmaster.pid").exists()
+                && server.pid().is_none()
+        };
+        let is_gone = group.servers.iter().any(is_gone);
+        let name = log.file_name().unwrap_or_default().display();
+        for line in undeclared(&read(&log), is_gone) {
+            faults += &format!("\nundeclared in {name}: {line}");
+        }
+    }
+    match faults.is_empty() {
+        true => Ok(()),
+        false => Err(format!("servers have had incidents:{faults}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: &str = "LOG:  starting PostgreSQL 18.6";
+    const DOWN: &str = "LOG:  database system is shut down";
+    const STOP: &str = "LOG:  received fast shutdown request";
+    const OTHERS: &str = "LOG:  terminating any other active server processes";
+    const SWAP: &str = "LOG:  replication group: the server restarts with a new copy of its data";
+    const COORDINATOR: &str =
+        "LOG:  background worker \"replication coordinator\" (PID 7) exited with exit code 1";
+
+    fn kinds(lines: &[&str], is_gone: bool) -> Vec<String> {
+        let found = undeclared(&lines.join("\n"), is_gone).into_iter();
+        Vec::from_iter(found.map(|line| line.split(':').next().expect("a kind").to_owned()))
+    }
+
+    #[test]
+    fn what_a_test_does_to_a_server_is_no_incident() {
+        let log = [START, STOP, COORDINATOR, DOWN, START, KILLED, START, KILLED];
+        assert_eq!(kinds(&log, true), [""; 0]);
+    }
+
+    #[test]
+    fn a_postmaster_that_vanishes_has_crashed() {
+        assert_eq!(kinds(&[START, START], false), ["Crash"]);
+        assert_eq!(kinds(&[START], true), ["Crash"]);
+    }
+
+    #[test]
+    fn a_shutdown_excuses_no_later_end_of_the_coordinator() {
+        let log = [START, STOP, DOWN, START, COORDINATOR];
+        assert_eq!(kinds(&log, false), ["Restart"]);
+    }
+
+    #[test]
+    fn a_resync_excuses_one_crash_restart() {
+        assert_eq!(kinds(&[START, SWAP, OTHERS], false), ["Resync"]);
+        let log = [START, SWAP, OTHERS, OTHERS];
+        assert_eq!(kinds(&log, false), ["Resync", "Crash"]);
+    }
+
+    #[test]
+    fn a_declaration_excuses_only_its_kind_and_no_bug() {
+        let declared = format!("{DECLARES}Crash");
+        let log = [START, "TRAP: failed Assert", OTHERS, COORDINATOR, &declared];
+        assert_eq!(kinds(&log, false), ["a bug", "Restart"]);
+    }
+}
