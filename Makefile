@@ -2,11 +2,13 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb image help demo test test-more test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb image help demo test test-more test-quick test-gate test-full test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
 export JOBS CARGO
+# With RESUME=1, a run of tests goes on where the last one has stopped.
+TEST = scripts/test $(if $(RESUME),--resume)
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -16,16 +18,22 @@ demo: setup ## three members under pgbench, verified to be identical
 	build/pgsql/bin/pgr demo
 
 test: pg-check ## a test of each mechanism: units, simulation, real groups, the data of earlier releases
-	scripts/test
+	$(TEST) test
 
 test-more: pg-check ## the other tests: the rest of the groups, PostgreSQL's suites, other software, upgrades
-	scripts/test --more
+	$(TEST) gate full
 
 test-quick: pg-check ## unit tests, and a choice of those with real groups
-	scripts/test --quick
+	$(TEST) unit quick-groups
 
-test-long: pg-check pg-stock ## more seeds, Miri, loom, longer faults, the image and the chart
-	scripts/test --long
+test-gate: pg-check ## the gate: lint, test, PostgreSQL's suites on a group, a history, and a tenth of the rest
+	$(TEST) lint test gate
+
+test-full: pg-check ## the full run: the gate and all of test-more, with fresh seeds
+	$(TEST) lint test gate full
+
+test-long: pg-check pg pg-stock ## the long run: also the optimized server, more seeds, Miri, loom, fuzzing, the image and the chart
+	$(TEST) lint test gate full long
 
 fuzz: setup ## the decoders of changesets, frames, pins, log segments and failover slots, each for FUZZ_SECONDS (600)
 	scripts/fuzz
@@ -84,7 +92,7 @@ image: pg ## the container image postgres-r, with podman or docker
 lib: setup ## the library alone, in the tree of build/pgsql
 	scripts/build-pg pgsql library
 
-lint: setup ## formatting, clippy for every feature set, the patch series' round trip
+lint: setup ## formatting, clippy for every feature set, shell scripts, workflows, the patch series' round trip
 	scripts/lint
 
 pg-edit: setup ## the patched tree as a git repository with a commit a patch, in build/edit

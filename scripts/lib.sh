@@ -10,6 +10,8 @@ JOBS=${JOBS:-$(nproc)}
 CARGO=${CARGO:-cargo}
 # One for all: crates that the server, pgr and tests share are compiled once a profile.
 export CARGO_TARGET_DIR=$build/target
+# Programs that `.ci/install` has fetched.
+PATH=$PATH:$build/tools/conda/bin
 # Otherwise ccache preprocesses each new file, and the compiler does so again.
 export CCACHE_DEPEND=1
 # PostgreSQL's Makefiles make the generated headers only at the top level of make.

@@ -58,6 +58,12 @@ fn main() {
         }
         suites.retain(|suite| names.split(',').any(|name| is_named(suite, name)));
     }
+    if let Ok(tenth) = std::env::var("PGR_TENTH")
+        && suites.len() > 1
+    {
+        let tenth = tenth.parse().expect("PGR_TENTH is a number");
+        suites = Vec::from_iter(suites.into_iter().skip(tenth).step_by(10));
+    }
     let is_wanted = wanted::names();
     suites.retain_mut(|suite| suite.keep(&is_wanted));
     let mut report = Report::default();

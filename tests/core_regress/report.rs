@@ -37,8 +37,7 @@ impl Report {
     }
 }
 
-/// The remark for an output that differs for this reason, or not at all. `scripts/tally` reads the
-/// time.
+/// The remark for an output that differs for this reason, or not at all.
 pub fn remark(reason: Option<String>, seconds: f64) -> String {
     let differs = reason.map(|reason| format!("differs: {reason}, "));
     format!("{}{seconds:.1} s", differs.unwrap_or_default())

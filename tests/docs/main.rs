@@ -105,6 +105,32 @@ fn the_files_and_tests_that_pages_name_as_evidence_are_there() {
 }
 
 #[test]
+fn make_test_runs_each_test_of_groups_that_a_guarantee_names() {
+    let root = support::checkout();
+    let read = |file| std::fs::read_to_string(root.join(file)).expect(file);
+    let as_evidence = |test: &str| {
+        let (module, name) = test.rsplit_once("::").expect("a module and a test");
+        format!("tests/group/{}.rs::{name}", module.replace("::", "/"))
+    };
+    let first = read("tests/group/first.txt");
+    let first = Vec::from_iter(
+        first
+            .lines()
+            .filter(|l| !l.starts_with('#'))
+            .map(as_evidence),
+    );
+    // The harness would pass over a name that no test has.
+    let unknown = Vec::from_iter(first.iter().filter(|name| !is_in_source(&root, name)));
+    assert!(unknown.is_empty(), "{unknown:#?}");
+    let guarantees = read("docs/guarantees.md");
+    let named = guarantees
+        .split('`')
+        .filter(|c| c.starts_with("tests/group/"));
+    let missing = Vec::from_iter(named.filter(|name| !first.iter().any(|test| test == name)));
+    assert!(missing.is_empty(), "not in first.txt: {missing:#?}");
+}
+
+#[test]
 fn the_book_has_every_page() {
     let docs = support::checkout().join("docs");
     let summary = std::fs::read_to_string(docs.join("SUMMARY.md")).expect("the contents");
