@@ -2,6 +2,7 @@
 # The commands of docs/backups.md for other tools, as they are written there; month.sh has those for
 # --backup-dir. Barman restores to times before and after a new copy.
 # shellcheck disable=SC2016
+# shellcheck disable=SC2154  # The library sets these variables.
 . "$(dirname "$0")/lib/page.sh"
 page=$top/docs/backups.md
 
@@ -26,6 +27,7 @@ barman_restores() { # file with a time, rows
 		follow "Restore with Barman" && prints "$2" 'sort items.txt'
 }
 new_copy() {
+	declares "$place/m3.log" Failure Resync
 	run "psql -p 5603 -c 'CREATE EXTENSION injection_points' -c \"SELECT injection_points_attach('replication-apply', 'error')\"
 		psql -c \"INSERT INTO items VALUES ('copied')\"
 		until grep -q 'the data was replaced' m3.log && psql -p 5603 -c SELECT; do sleep 0.1; done"

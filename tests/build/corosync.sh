@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # A group whose members reach each other by Corosync, on three machines. One is lost, one is cut off, and one loses its
 # daemon, while a client writes.
+# shellcheck disable=SC2154  # The library sets these variables.
 . "$(dirname "$0")/lib/machines.sh"
 if ! command -v corosync >/dev/null; then
 	skip corosync.sh "Corosync is not installed"

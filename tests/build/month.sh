@@ -101,6 +101,7 @@ step "the members have kept their stanzas" gives "$first" each stanza a b c
 wiped() { wipe b && start b && is_whole && writes_on && is_configured b; }
 task "a wiped machine" wiped
 resynced() {
+	declares "$homes/c/log" Failure Resync
 	logged ask c 'CREATE EXTENSION injection_points' &&
 		logged ask c "SELECT injection_points_attach('replication-apply', 'error')" &&
 		says c 'the data was replaced' && is_whole && writes_on

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The commands of docs/moving.md, as they are written there. OLD and NEW name the programs of stock servers. Without them the
 # way in begins at Debian's PostgreSQL 15, if that is installed, and this build without replication stands for the rest.
+# shellcheck disable=SC2154  # The library sets these variables.
 . "$(dirname "$0")/lib/page.sh"
 page=$top/docs/moving.md
 debian=/usr/lib/postgresql/15/bin

@@ -216,7 +216,8 @@ stopped_early() {
 			echo the server hangs
 			exec sleep infinity
 		SH
-	on c env --ignore-signal=INT,QUIT PGR_BINDIR="$homes/slow/bin" pgr run -D data >"$homes/c/log" 2>&1 &
+	new_log c
+	on c env --ignore-signal=INT,QUIT PGR_BINDIR="$homes/slow/bin" pgr run -D data >>"$homes/c/log" 2>&1 &
 	job_of[c]=$!
 	says c 'the server hangs' && halt c
 }
@@ -236,7 +237,8 @@ step "so does the page" at_last page_says b 'differ in the rules of pg_hba.conf'
 returns_as() { # role
 	local command roles="SELECT string_agg(role, ' ') FROM pg_stat_replication_members WHERE role <> 'voter'"
 	command=$(grep -m 1 '^pgr run' "$top/docs/two-centres.md") && wipe c || return 1
-	on c bash -c "${command/witness/$1}" >"$homes/c/log" 2>&1 &
+	new_log c
+	on c bash -c "${command/witness/$1}" >>"$homes/c/log" 2>&1 &
 	job_of[c]=$!
 	says c 'pgr: member .* is (online|witness)' && at_last answers a "$roles" "$1"
 }

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Keeping the series: what is written back is what was committed, and only with a reason.
+# shellcheck disable=SC1091  # It sources the scripts of a copy.
 . "$(dirname "$0")/lib/tap.sh"
 checkout "$work/checkout"
 scripts=$work/checkout/scripts

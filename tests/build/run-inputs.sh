@@ -62,7 +62,8 @@ step "SIGHUP takes a second secret" second_secret
 # A parent that never waits keeps its child a zombie.
 unreaped() {
 	halt b || return 1
-	on b bash -c 'postgres -D data & exec sleep infinity' >"$homes/b/log" 2>&1 &
+	new_log b
+	on b bash -c 'postgres -D data & exec sleep infinity' >>"$homes/b/log" 2>&1 &
 	is_alone() { [ "$(ip netns pids "${net}b" | wc -l)" -eq 1 ]; }
 	gets_ready b && kill -KILL "$(head -n 1 "${data_of[b]}/postmaster.pid")" && at_last is_alone &&
 		parent=$(ip netns pids "${net}b") && boot b && gets_ready b && kill "$parent"
@@ -71,6 +72,7 @@ step "a killed server that nobody has reaped is not in the way" logged unreaped
 # Recovery stands still while it opens this file.
 recovering() {
 	local label=${data_of[b]}/backup_label
+	declares "$homes/b/log" Crash
 	mkfifo "$label" && kill -KILL "$(on b psql -XAt -U postgres -c "SELECT pid % (1 << 22) FROM pg_stat_activity
 		WHERE backend_type = 'walwriter'")" &&
 		says b reinitializing && signal TERM b && at_last is_off b &&
@@ -88,8 +90,9 @@ sed "s|@bin@|$programs|; s|/var/lib/postgres-r/%i|data|; s|/etc/postgres-r/%i|ma
 	"$top/scripts/postgres-r@.service" >"$homes/unit"
 ready_when_online() {
 	each halt b a || return 1
+	new_log b
 	on b /usr/bin/python3 ../service.py ../unit \
-		psql -U postgres app -c 'INSERT INTO items VALUES (8)' >"$homes/b/log" 2>&1 &
+		psql -U postgres app -c 'INSERT INTO items VALUES (8)' >>"$homes/b/log" 2>&1 &
 	job_of[b]=$!
 	says b 'STATUS=the member is no_quorum' && ! grep READY "$homes/b/log" &&
 		refused 'the member is no_quorum' on b pgr wait -D data --timeout 2 &&

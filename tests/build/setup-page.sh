@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # The commands of docs/setup.md, as they are written there: three members, and back out.
+# shellcheck disable=SC2154  # The library sets these variables.
 . "$(dirname "$0")/lib/tap.sh"
 bin=$build/check/bin
 [ -x "$bin/postgres" ] || die "there is no server in $bin: run \`make pg-check\`"

@@ -20,6 +20,7 @@ check "an ordinary user is told what is missing" refused "missing.* bison .* lib
 silent() { ! grep -q "apt-get was called" "$work/log"; }
 check "and nothing is installed" silent
 
+# shellcheck disable=SC2016  # The script that this writes expands them.
 printf '#!/bin/sh\nif [ "$1" = -n ]; then shift; fi\necho "sudo $*"\n' >"$work/bin/sudo"
 asks() { setup >"$work/log" 2>&1 && grep -q "^sudo apt-get update" "$work/log"; }
 check "who has sudo has them installed" asks

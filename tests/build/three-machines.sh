@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The commands of docs/three-machines.md, as they are written there, with programs of both packages. A client writes all
 # the time, and finds every row that was acknowledged.
+# shellcheck disable=SC2154  # The library sets these variables.
 . "$(dirname "$0")/lib/machines.sh"
 
 packed() {

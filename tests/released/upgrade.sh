@@ -2,6 +2,7 @@
 # A group of an earlier release on three machines is upgraded to the Debian package by the commands of the manual, while a client
 # writes:
 #   upgrade.sh PROGRAMS, a folder with those of the release
+# shellcheck disable=SC2154  # The library sets these variables.
 . "$(dirname "$0")/../build/lib/machines.sh"
 
 packed() {
@@ -54,5 +55,5 @@ check "the group changes its schema" eventually creates
 end_writes
 for name in a b c; do check "machine $name has all $(written) rows" eventually nothing_lost "$name"; done
 check "their rows are the same" follow "Compare the machines"
-ten_seconds() { [ "$(longest_wait)" -lt 10000 ]; }
-check "the longest wait of a write was $(longest_wait) ms" ten_seconds
+ten_seconds() { [ "$(longest_wait 0)" -lt 10000 ]; }
+check "the longest wait of a write was $(longest_wait 0) ms" ten_seconds

@@ -16,8 +16,13 @@ publish() { # machine; its name resolves from now on
 	address=$(ip -n "$net$1" -4 -o address show dev net0 | awk -F '[ /]+' '{print $4}')
 	echo "$address ${host_of[$1]}" >>"$homes/hosts"
 }
-boot() { # machine
+new_log() { # machine; an empty one is going to take a copy
+	keep_log "$homes/$1/log"
 	: >"$homes/$1/log"
+	[ -e "${data_of[$1]:-}/pg_group.state" ] || declares "$homes/$1/log" Resync
+}
+boot() { # machine
+	new_log "$1"
 	member "$1" >>"$homes/$1/log" 2>&1 &
 	job_of[$1]=$!
 }

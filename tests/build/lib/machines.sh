@@ -1,6 +1,7 @@
 # Machines that are network namespaces, with programs from packages, for tests that speak TAP. They can't reach this
 # checkout. Machine d has a client that writes all the time, and knows what was acknowledged.
 # shellcheck shell=bash
+# shellcheck disable=SC2154  # The test sets these variables.
 . "$(dirname "${BASH_SOURCE[0]}")/tap.sh"
 if [ "$(id -u)" -ne 0 ]; then
 	skip "${0##*/}" "only root can make network namespaces"
@@ -35,6 +36,7 @@ unpack() { # install, tar or deb
 	esac
 }
 
+server_logs() { find "$homes" -maxdepth 2 -type f -name '*log'; }
 at_exit+=(take_down)
 take_down() {
 	local name pid
@@ -132,9 +134,11 @@ kill_all() { # machine
 	local pid
 	for pid in $(ip netns pids "$net$1"); do kill -KILL "$pid" 2>/dev/null || true; done
 	until [ -z "$(ip netns pids "$net$1")" ]; do sleep 0.1; done
+	[ ! -e "$homes/$1/log" ] || echo 'pgr: all processes of this server were killed' >>"$homes/$1/log"
 }
 lose() { # machine; with all that it has
 	kill_all "$1"
+	keep_log "$homes/$1/log"
 	rm -rf "$homes/$1"/{data,log,password} "$homes/$1"/{tmp,run}/.s.PGSQL.*
 }
 
@@ -160,7 +164,7 @@ end_writes() {
 	wait "$client"
 	client=
 }
-written() { cat "$homes/d/acknowledged" 2>/dev/null | wc -l; }
+written() { wc -l 2>/dev/null <"$homes/d/acknowledged" || echo 0; }
 has_written() { [ "$(written)" -gt "$1" ]; }
 goes_on() { # the client writes more
 	local before

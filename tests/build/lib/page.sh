@@ -1,5 +1,6 @@
 # Runs the commands of a page of the manual, section by section, as an ordinary user in a folder of its own.
 # shellcheck shell=bash
+# shellcheck disable=SC2154  # The test sets these variables.
 . "$(dirname "${BASH_SOURCE[0]}")/tap.sh"
 bin=${PGR_BINDIR:-$build/check/bin}
 [ -x "$bin/postgres" ] || die "there is no server in $bin: run \`make pg-check\`"
@@ -27,6 +28,7 @@ prints() { # lines joined by spaces, commands
 	run "$2" && [ "$(paste -sd ' ' "$work/log")" = "$1" ]
 }
 
+server_logs() { find "$place" -maxdepth 3 -type f -name '*log'; }
 at_exit+=(stop_servers)
 stop_servers() {
 	local file

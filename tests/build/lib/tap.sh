@@ -8,6 +8,7 @@ failures=0
 at_exit=()
 finish() {
 	local command
+	[ "$(type -t server_logs)" != function ] || check "no server has had an undeclared incident" logs_are_calm
 	for command in "${at_exit[@]}"; do $command; done
 	rm -rf "$work"
 	[ "$failures" -eq 0 ] || exit 1
@@ -25,6 +26,22 @@ check() { # name, command…
 		failures=$((failures + 1))
 		if [ -e "$work/log" ]; then sed 's/^/# /' "$work/log"; fi
 	fi
+}
+
+# Servers must have no crash, restart, resync or failure that a test has not declared (tests/support/incidents.rs).
+# A test with servers defines `server_logs`, which names their logs, one a line.
+declares() { # log, incidents…
+	printf 'the test declares: %s\n' "${@:2}" >>"$1"
+}
+# Keeps a log for the judge, before it is emptied or removed.
+keep_log() { # log
+	local name=${1%/log}
+	[ ! -e "$1" ] || cp "$1" "$(mktemp "$work/kept.${name##*/}.XXXX")"
+}
+logs_are_calm() {
+	local logs
+	mapfile -t logs < <(server_logs && find "$work" -maxdepth 1 -name 'kept.*')
+	(cd "$top" && $CARGO run -q --locked --profile assert --bin incidents -- "${logs[@]}") >"$work/log" 2>&1
 }
 
 # A check that the later ones depend on. After a failure, the test's `explain` shows more.
