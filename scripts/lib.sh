@@ -62,7 +62,7 @@ kept_folder() { # name
 	local folder=/var/tmp/postgres-r-$1
 	mkdir -p "$folder"
 	# Anybody may make folders there: take only our own.
-	[ -O "$folder" ] && [ ! -L "$folder" ] || die "$folder belongs to somebody else"
+	if [ ! -O "$folder" ] || [ -L "$folder" ]; then die "$folder belongs to somebody else"; fi
 	echo "$folder"
 }
 trees=$(tree_folder)

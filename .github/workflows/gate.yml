@@ -1,0 +1,32 @@
+name: Gate
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: gate-${{ github.ref }}
+  cancel-in-progress: true
+jobs:
+  gate:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    container:
+      image: debian:12
+      # Tests make network namespaces, and mount file systems. Killed servers need a parent that reaps them.
+      options: --privileged --init --shm-size 2g
+    steps:
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends bzip2 ca-certificates curl git make zstd
+      - uses: actions/checkout@v4
+        with:
+          # Upgrades build earlier releases from their commits.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: ./.github/actions/prepare
+      - run: bash .ci/run gate
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs
+          path: build/test
