@@ -3,7 +3,7 @@
 use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use local_group::status;
-use support::{COMPARES_CHANGES, TIMEOUT, TestGroup, group_with, options};
+use support::{COMPARES_CHANGES, Incident, TIMEOUT, TestGroup, group_with, options};
 
 const TABLES: &str = "CREATE TYPE colour AS ENUM ('red', 'blue');
     CREATE TABLE t (id int4 PRIMARY KEY, v text);
@@ -85,6 +85,7 @@ fn plant_bit_flip(group: &TestGroup) {
 fn a_member_with_other_rows_leaves_until_it_has_a_new_copy() {
     let group = checked_group("checks-differ");
     group.servers[2].configure(NO_COPIES).expect("configure");
+    group.declare(3, &[Incident::Failure]);
     plant_bit_flip(&group);
     let third = group.member(3).expect("member");
     let has_failed = || {
@@ -116,6 +117,7 @@ fn a_member_with_other_rows_leaves_until_it_has_a_new_copy() {
 fn a_change_of_another_row_is_found_before_all_rows_are_read() {
     let group = configured(COMPARES_CHANGES, "checks-changes");
     group.servers[2].configure(NO_COPIES).expect("configure");
+    group.declare(3, &[Incident::Failure]);
     plant_bit_flip(&group);
     let third = group.member(3).expect("member");
     let mut id = 500;

@@ -6,7 +6,7 @@ use local_group::UpOptions;
 use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use std::thread::JoinHandle;
-use support::{TIMEOUT, TestGroup, group_with, local_locks, options, watch};
+use support::{Incident, TIMEOUT, TestGroup, group_with, local_locks, options, watch};
 
 /// A session that is in the middle of its COMMIT: what it hears, and what must be true then.
 type Committing = (
@@ -98,6 +98,7 @@ impl Halted {
     }
 
     fn end_coordinator(&self) {
+        self.group.declare(1, &[Incident::Restart]);
         let pid = processes(self.server(), "replication coordinator")[0];
         signal(&pid, Signal::SIGTERM);
         self.await_true(&format!(
@@ -159,6 +160,7 @@ fn a_session_whose_member_fails_during_commit_is_told_what_it_lost() {
     // The next coordinator does not find what the group has ordered, and does not join again.
     let log = halted.server().data.join("pg_group/log");
     std::fs::rename(&log, log.with_extension("away")).expect("rename");
+    halted.group.declare(1, &[Incident::Failure]);
     halted.end_coordinator();
     for (session, kept) in sessions {
         let (mut client, outcome) = session.join().expect("session");

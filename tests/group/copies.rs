@@ -7,7 +7,7 @@ use local_group::Server;
 use local_group::group::query_one;
 use local_group::server::{StopMode, wait_for};
 use std::fs;
-use support::{TIMEOUT, TestGroup, await_state, group};
+use support::{Incident, TIMEOUT, TestGroup, await_state, group, incidents};
 
 const TABLES: &str = "CREATE EXTENSION injection_points; CREATE TABLE t AS SELECT 1 AS id;
     \\c postgres
@@ -19,6 +19,7 @@ pub fn empty_server(group: &mut TestGroup, configuration: &str) -> Server {
     let server = group.server(group.servers.len() + 1);
     server.initdb_once(group.initdb_template()).expect("initdb");
     let server = group.prepared(server).expect("its configuration");
+    incidents::declare(&server, &[Incident::Resync]);
     server.configure(configuration).expect("configure");
     server
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use support::{
-    Stop, TIMEOUT, TestGroup, group, group_with, is_serialization_failure, options, scale,
+    Incident, Stop, TIMEOUT, TestGroup, group, group_with, is_serialization_failure, options, scale,
 };
 
 const LEDGER: &str = "CREATE TABLE ledger (id int8 PRIMARY KEY, member int4, note text); CREATE TABLE hot (id int4 PRIMARY KEY, n int8); INSERT INTO hot SELECT i, 0 FROM generate_series(1, 4) i;";
@@ -178,6 +178,7 @@ fn a_group_of_one_survives_kills() {
 #[test]
 fn a_killed_process_restarts_its_server_only() {
     let group = group("kill-process", 3, LEDGER);
+    group.declare(2, &[Incident::Crash]);
     let ledger = Ledger::default();
     with_writers(&group, &ledger, || {
         let server = group.member(2).expect("member");
@@ -234,6 +235,7 @@ fn a_server_ends_if_its_recovery_fails_after_a_crash() {
     let label = server.data.join("backup_label");
     std::fs::write(&label, "nonsense\n").expect("a file");
     let victim = process(&group, 1, "replication coordinator");
+    group.declare(1, &[Incident::Crash]);
     nix::sys::signal::kill(victim, nix::sys::signal::Signal::SIGKILL).expect("kill");
     wait_for(TIMEOUT, || server.pid().is_none().then_some(())).expect("the server ends");
     assert!(
@@ -283,6 +285,7 @@ fn a_coordinator_that_ends_in_order_takes_no_memory_with_it() {
         .configuration
         .push_str("replication_imessage_buffers = 2MB\n");
     let group = group_with("end-coordinator", options, LEDGER);
+    group.declare_for_all(&[Incident::Restart]);
     let ledger = Ledger::default();
     with_writers(&group, &ledger, || {
         for round in 0..6 {
@@ -334,6 +337,7 @@ fn an_error_between_the_commit_turn_and_the_commit_record_is_a_crash() {
         3,
         "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY);",
     );
+    group.declare(1, &[Incident::Crash]);
     let mut client = group.client(1);
     client
         .batch_execute(

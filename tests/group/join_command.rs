@@ -4,7 +4,7 @@ use crate::pgr_command::{contains, pgr};
 use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use std::fs;
-use support::{TIMEOUT, TestGroup, group};
+use support::{Incident, TIMEOUT, TestGroup, group};
 
 /// Runs a command that makes the group's next server from member 1. The group stops that server at
 /// its end.
@@ -63,6 +63,7 @@ fn a_join_ends_with_the_cause() {
     }
     let (succeeded, text) = add(&mut group, "join", &["-c", "shared_buffers = plenty"]);
     assert!(!succeeded && text.contains("plenty"), "{text}");
+    group.declare(3, &[Incident::Failure]);
     fs::write(group.dir.join("secret"), "short").expect("write");
     let (succeeded, text) = add(&mut group, "join", &[]);
     assert!(!succeeded && text.contains("secret"), "{text}");

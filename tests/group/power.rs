@@ -6,7 +6,7 @@ use disk::Disk;
 use local_group::server::{StopMode, wait_for};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
-use support::{Stop, TIMEOUT, TestGroup, check_trees, group, scale};
+use support::{Incident, Stop, TIMEOUT, TestGroup, check_trees, group, scale};
 
 const TABLES: &str = "CREATE EXTENSION amcheck; CREATE TABLE t (id int8 PRIMARY KEY, v text);
     ALTER TABLE t ALTER v SET STORAGE EXTERNAL";
@@ -50,6 +50,8 @@ fn no_acknowledged_row_is_lost_when_all_members_lose_power() {
         return;
     }
     let group = group("power", 3, TABLES);
+    // Until it is killed, a server gets errors from a disk without power.
+    group.declare_for_all(&[Incident::Failure, Incident::Crash]);
     group.stop_all(StopMode::Fast).expect("stop");
     let disks = group.servers.iter().map(|s| Disk::under(&s.data));
     let mut machines = Machines(&group, disks.collect());

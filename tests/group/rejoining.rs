@@ -2,7 +2,7 @@
 
 use local_group::server::StopMode;
 use std::net::TcpListener;
-use support::{TIMEOUT, await_state, group};
+use support::{Incident, TIMEOUT, await_state, group, incidents};
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 
@@ -58,6 +58,7 @@ fn a_copy_that_nobody_reaches_says_so_and_joins_with_another_address() {
         "{failure}"
     );
     copy.stop(StopMode::Fast).expect("stop");
+    incidents::declare(&copy, &[Incident::Resync]);
     group.edit_gcs(&copy, &advertise, "");
     copy.start(TIMEOUT).expect("start");
     assert_eq!(await_state(&copy, "online").members, 2);

@@ -5,7 +5,7 @@ use local_group::group::query_one;
 use local_group::server::{StopMode, wait_for};
 use local_group::{Server, status};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
-use support::{Stop, TIMEOUT, TestGroup, filled_first, group, group_with};
+use support::{Incident, Stop, TIMEOUT, TestGroup, filled_first, group, group_with, incidents};
 
 /// A helper that applies a row of `poison` meets an error at the injection point that the row
 /// names. So the fault outlives restarts, and spares the origin's session. An error at the commit
@@ -40,6 +40,7 @@ fn set(server: &Server, setting: &str) {
 }
 
 fn await_failure(server: &Server, words: &str) -> status::GroupState {
+    incidents::declare(server, &[Incident::Failure]);
     let found = wait_for(TIMEOUT, || {
         let state = status::group_state(server).ok()?;
         (state.state == "failed" && state.failure.as_ref()?.contains(words)).then_some(state)
@@ -140,6 +141,9 @@ fn all_members_but_the_origin_fail_or_crash_under_load_and_come_back() {
     assert!(log(&others[0]).contains("slot \"standby\" is lost"));
 
     under_load(&group, &[1, 1, 2, 3], || {
+        others
+            .iter()
+            .for_each(|s| group.declare(s.number, &[Incident::Crash]));
         group.execute(1, CRASH);
         others.iter().for_each(|s| await_copies(&group, s, 2));
     });
@@ -162,6 +166,9 @@ fn members_that_keep_their_data_vote_and_hold_nobody_back() {
     };
     group.local_database(2);
     set(third, "SET replication_provider = ''");
+    for number in [2, 3] {
+        group.declare(number, &[Incident::Crash, Incident::Resync]);
+    }
     group.execute(1, CRASH);
     await_failure(second, "other databases");
     await_failure(third, "replication_provider");
@@ -279,6 +286,7 @@ fn a_failed_member_ends_its_sessions_hands_the_lead_over_and_tries_again() {
 
     // A group of two resyncs, too.
     admin(first, "DROP DATABASE own");
+    group.declare(1, &[Incident::Crash]);
     group.execute(2, CRASH);
     await_copies(&group, first, 1);
     group.assert_identical();
@@ -291,6 +299,7 @@ fn if_no_member_has_the_transaction_one_goes_on_without_it() {
     // The origin crashes after the group has ordered the transaction, and before its WAL has it.
     let crashes = "SELECT injection_points_set_local(), injection_points_attach('replication-commit-turn', 'error')";
     let sql = format!("{crashes}; INSERT INTO t VALUES (2); {CRASH}");
+    group.declare_for_all(&[Incident::Crash]);
     group.client(1).batch_execute(&sql).expect_err("a crash");
     for server in &group.servers {
         let state = await_failure(server, "no member that it could copy");

@@ -6,7 +6,10 @@ use local_group::server::{StopMode, wait_for};
 use local_group::{Server, network};
 use nix::sys::signal::Signal;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use support::{Stop, TIMEOUT, TestGroup, group_with, is_serialization_failure, options, scale};
+use support::{
+    Incident, Stop, TIMEOUT, TestGroup, group_with, incidents, is_serialization_failure, options,
+    scale,
+};
 
 const TABLES: &str = "CREATE TABLE keyed (id int8 PRIMARY KEY, note text);
     CREATE TABLE plain (a int8, note text);
@@ -261,6 +264,7 @@ fn another_member_goes_on_and_nothing_is_there_twice_or_missing() {
         }
         // The coordinator of the one that runs it.
         let runner = fed.group.member(fed.runner()).expect("member");
+        incidents::declare(runner, &[Incident::Restart]);
         signal(&processes(runner, COORDINATOR)[0], Signal::SIGTERM);
         fed.group.await_online(runner.number);
         fed.await_progress(runner);

@@ -4,7 +4,7 @@ use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use std::collections::BTreeSet;
 use support::archive::{self, Restored, await_archived, base_backup, restored_value, timeline};
-use support::{TIMEOUT, TestGroup, group_with, options};
+use support::{Incident, TIMEOUT, TestGroup, group_with, incidents, options};
 
 fn archiving_group(name: &str, members: usize) -> TestGroup {
     let mut options = options(members);
@@ -77,6 +77,7 @@ fn a_copy_takes_a_timeline_whatever_interrupts_its_first_start() {
     let mut group = archiving_group("timeline-crash", 2);
     group.allow_lost_locks();
     let copy = group.prepare_join(&mut |_| {}).expect("a base backup");
+    incidents::declare(&copy, &[Incident::Crash]);
     group.execute(1, "INSERT INTO t VALUES (1)");
     // The first start fails once the label is gone, the second one in the checkpoint on the new
     // timeline.

@@ -3,7 +3,7 @@
 
 use postgres::Client;
 use std::collections::BTreeMap;
-use support::{TIMEOUT, TestGroup, group, until_committed};
+use support::{TIMEOUT, TestGroup, group, serialization};
 
 /// A table of each kind with triggers of each kind, that say in an unlogged table that they have
 /// fired. Their names begin with how they are enabled.
@@ -242,11 +242,13 @@ fn triggers_of_all_members_meet_in_one_row() {
                 scope.spawn(move || {
                     let mut client = group.client(member);
                     for i in 0..EACH as i32 {
-                        until_committed(&mut client, |t| {
+                        let work = |t: &mut postgres::Transaction<'_>| {
                             t.execute("INSERT INTO t (v) VALUES ($1)", &[&i])?;
                             t.batch_execute(also)
-                        })
-                        .unwrap_or_else(|e| panic!("member {member}: {e:?}"));
+                        };
+                        // A session gives way to the trigger of a helper.
+                        serialization::retry(&mut client, work, |_, _| {})
+                            .unwrap_or_else(|e| panic!("member {member}: {e:?}"));
                     }
                 });
             }

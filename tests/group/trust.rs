@@ -6,7 +6,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
-use support::{TIMEOUT, TestGroup, group};
+use support::{Incident, TIMEOUT, TestGroup, group, incidents};
 
 fn reload(group: &TestGroup) {
     for number in 1..=3 {
@@ -157,6 +157,7 @@ fn a_base_backup_has_an_invitation_in_place_of_the_secret() {
     let settings =
         format!("port = {port}\nreplication_gcs = 'egcs:listen={listen};seeds={address}'\n");
     late.configure(&settings).expect("configure");
+    incidents::declare(&late, &[Incident::Failure]);
     late.start(TIMEOUT).expect("start");
     let said = || {
         late.log_tail(50)

@@ -30,6 +30,10 @@ const BUGS: [&str; 3] = [
     "terminated by signal 11:",
 ];
 
+/// The one panic that a test can cause on purpose: by an error at the commit turn. It is a crash.
+const AFTER_TURN: &str =
+    "PANIC:  postgres_r: a certified transaction failed between its commit turn";
+
 const SIGNS: [(&str, Incident); 6] = [
     ("PANIC: ", Incident::Crash),
     ("taking a new copy from member", Incident::Resync),
@@ -100,8 +104,13 @@ pub fn undeclared(log: &str, is_gone: bool) -> Vec<String> {
         seen.extend(is_first.then_some(incident));
         is_first && !log.contains(&format!("{DECLARES}{incident:?}"))
     };
-    for line in log.lines() {
-        if BUGS.iter().any(|words| line.contains(words)) {
+    let mut lines = log.lines();
+    while let Some(line) = lines.next() {
+        // The message of a panic follows its place. Other processes may log in between.
+        let is_caused = || {
+            line.contains("channel.rs") && lines.clone().take(20).any(|l| l.contains(AFTER_TURN))
+        };
+        if BUGS.iter().any(|words| line.contains(words)) && !is_caused() {
             found.push(format!("a bug: {line}"));
         } else if let Some(incident) = postmaster.read(line).filter(|one| is_new(*one)) {
             found.push(format!("{incident:?}: {line}"));
@@ -189,6 +198,14 @@ mod tests {
         assert_eq!(kinds(&[START, SWAP, OTHERS], false), ["Resync"]);
         let log = [START, SWAP, OTHERS, OTHERS];
         assert_eq!(kinds(&log, false), ["Resync", "Crash"]);
+    }
+
+    #[test]
+    fn only_the_panic_after_the_commit_turn_is_no_bug() {
+        let place = "postgres_r: panic at src/process/channel.rs:151:9";
+        assert_eq!(kinds(&[START, place, AFTER_TURN], false), ["Crash"]);
+        let other = "PANIC:  postgres_r: locks outlast their transaction";
+        assert_eq!(kinds(&[START, place, other], false), ["a bug", "Crash"]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use local_group::server::{StopMode, wait_for};
 use local_group::{Server, network};
 use nix::sys::signal::Signal;
 use support::rng::Rng;
-use support::{TIMEOUT, TestGroup, await_state};
+use support::{Incident, TIMEOUT, TestGroup, await_state, incidents};
 
 /// Waits until the clients of these members have committed more.
 type GoesOn<'a> = &'a dyn Fn(&[usize]);
@@ -51,6 +51,7 @@ fn restart(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>, end: fn(&Serve
 
 fn heal(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>) {
     let (server, others) = choose(group, rng, 2);
+    incidents::declare(server, &[Incident::Failure, Incident::Resync]);
     let before = crate::copies::taken(server);
     group.execute(
         server.number,
@@ -91,6 +92,7 @@ fn cut(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>) {
 
 fn wipe(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>) {
     let (server, others) = choose(group, rng, 2);
+    incidents::declare(server, &[Incident::Resync]);
     server.kill().expect("kill");
     let file = server.data.join("postgresql.conf");
     let configuration = std::fs::read(&file).expect("read");

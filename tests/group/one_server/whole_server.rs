@@ -2,7 +2,7 @@
 
 use super::{connect, crash, fails, number, run, session, whole};
 use local_group::server::{StopMode, wait_for};
-use support::{TIMEOUT, TestGroup, filled_first, group_with, one_database};
+use support::{Incident, TIMEOUT, TestGroup, filled_first, group_with, one_database};
 
 const REPLICATED: &str = "SELECT count(*) FROM pg_stat_replication_databases";
 
@@ -152,6 +152,7 @@ fn members_compare_the_rows_of_all_databases() {
     run(&mut group.client(1), "CREATE DATABASE a");
     run(&mut connect(&group, 1, "a"), "CREATE TABLE t AS SELECT 1 a");
     group.wait_in_step(TIMEOUT).expect("in step");
+    group.declare(3, &[Incident::Failure, Incident::Resync]);
     group.outside_of_group(3, || {
         run(&mut connect(&group, 3, "a"), "UPDATE t SET a = 2")
     });

@@ -188,11 +188,15 @@ impl Disk {
         // Processes may still be ending, and the kernel frees the loop device in the background.
         let is_gone = || {
             let _ = Command::new("umount").arg(&self.folder).output();
+            // Other tests may have copied the mount into their namespaces. Removing its folder
+            // detaches it there (mount_namespaces(7)).
+            let _ = fs::remove_dir(&self.folder);
             let devices = run(Command::new("losetup").arg("-j").arg(&self.image));
             devices.is_empty().then_some(())
         };
         wait_for(support::TIMEOUT, is_gone).expect("nobody uses the disk");
         self.medium.lock().expect("a disk").has_power = true;
+        fs::create_dir_all(&self.folder).expect("a mount point");
         self.mount();
     }
 }
