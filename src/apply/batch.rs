@@ -62,23 +62,27 @@ impl Helper {
         }
         let (tried, rest) = given.split_at(run.len());
         mailbox::put_back(rest);
-        if !self.apply_together(&run)? {
+        let committed = self.apply_together(&run)?;
+        if committed == 0 {
             self.alone_until = tried[tried.len() - 1].gid;
-            mailbox::put_back(tried);
         }
+        mailbox::put_back(&tried[committed..]);
         Ok(())
     }
 
-    /// Returns whether all changesets are committed. If not, none is.
-    fn apply_together(&mut self, run: &[(&Request, Changeset)]) -> Result<bool> {
+    /// Returns how many of the changesets are committed. None is after an error.
+    fn apply_together(&mut self, run: &[(&Request, Changeset)]) -> Result<usize> {
         let ((first, _), (last, _)) = (&run[0], &run[run.len() - 1]);
         current::set_first(Some(first));
         let done = self.try_together(run);
         current::set(None);
         current::set_first(None);
-        let Err(error) = done else {
-            self.committed(run.iter().map(|(request, _)| *request))?;
-            return Ok(true);
+        let error = match done {
+            Ok(applied) => {
+                self.committed(run[..applied].iter().map(|(request, _)| *request))?;
+                return Ok(applied);
+            }
+            Err(error) => error,
         };
         let (first, last) = (first.gid, last.gid);
         elog::log(
@@ -86,10 +90,11 @@ impl Helper {
             &format!("transactions {first} to {last} are applied one by one: {error}"),
         );
         self.roll_back()?;
-        Ok(false)
+        Ok(0)
     }
 
-    fn try_together(&mut self, run: &[(&Request, Changeset)]) -> Result<()> {
+    /// Commits the first changesets, at least one, and returns their number.
+    fn try_together(&mut self, run: &[(&Request, Changeset)]) -> Result<usize> {
         let first = run[0].0;
         let opened = run.iter().map(|(_, changeset)| changeset::open(changeset));
         let opened: Vec<Opened> = opened.collect::<Result<_>>()?;
@@ -109,6 +114,7 @@ impl Helper {
         let needs_xids = run.iter().any(|(_, changeset)| has_group_xid(changeset));
         let mut origin_session: Option<OriginSession> = None;
         let mut entry_applier = EntryApplier::default();
+        let mut applied = 0;
         for ((request, changeset), opened) in run.iter().zip(&opened) {
             if needs_xids && request.gid != first.gid {
                 entry_applier.write_rows(&mut applier)?;
@@ -134,13 +140,18 @@ impl Helper {
             }
             let position = Some((changeset.header(), request.gid));
             entry_applier.apply(opened.entries(), &mut applier, position)?;
+            applied += 1;
+            // The origins did not need the locks of all these tables at the same time.
+            if applier.tables.has_used_lock_share() {
+                break;
+            }
         }
         entry_applier.finish(&mut applier)?;
         let counted = std::mem::take(&mut applier.counted);
         applier.finish()?;
         transaction::end_xids()?;
-        xact_log::expect_together(run[run.len() - 1].0.gid, counted);
-        transaction::commit()
+        xact_log::expect_together(run[applied - 1].0.gid, counted);
+        transaction::commit().map(|()| applied)
     }
 }
 

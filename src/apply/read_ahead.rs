@@ -21,6 +21,7 @@ use pgr_core::row::layout::{self, Attrs, Span};
 use pgr_core::row::tuple::{Bitmap, TupleBytes};
 use smallvec::SmallVec;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 /// Most changes that are looked at together, except for the rest of a batch of inserted rows. Their
 /// pages must stay in the kernel's cache until they are used.
@@ -166,12 +167,19 @@ impl Applier<'_> {
             Some((request.gid, small.open().ok()?))
         });
         let opened: Vec<_> = opened.collect();
-        let mut changes = Vec::new();
+        let (mut changes, mut tables) = (Vec::new(), BTreeSet::new());
         for (gid, changeset) in &opened {
-            if changes.len() >= 4 * CHANGES_MAX {
+            let before = changes.len();
+            if before >= 4 * CHANGES_MAX {
                 break;
             }
             Window::default().fill(changeset.entries(), (0, None), &mut changes);
+            // These tables stay locked, also if their changesets are left to a later transaction.
+            tables.extend(changes[before..].iter().map(|((oid, _), _)| *oid));
+            if tables.len() > guc::lock_share() / 2 {
+                changes.truncate(before);
+                break;
+            }
             LAST.set(*gid);
         }
         self.read_ahead(&changes)

@@ -1,6 +1,10 @@
 //! Tables that a helper keeps open over transactions, with their indexes, slots and searches. Only
 //! locks are taken anew in each transaction.
 //!
+//! A session locks the indexes of a table only for a statement, so a transaction may change more
+//! tables than the lock table has room for with their indexes. Hence a helper works in stints. A
+//! stint ends when it has `max_locks_per_transaction` locks of indexes, and releases them.
+//!
 //! One resource owner and one memory context own everything that is open for a table. After an
 //! error, or after a change of any relation's definition, all tables are closed. They are opened
 //! again as needed. No state is ever repaired.
@@ -124,11 +128,14 @@ pub struct Table {
     search: Option<EqualityScan>,
     /// Number of the last transaction that locked the table.
     locked_in: u64,
+    /// Number of the last stint that locked its indexes.
+    used_in: u64,
 }
 
-/// If more tables are open than this, the least recently used are closed. Three quarters of this
-/// number stay open.
+/// Most tables that stay open from one transaction to the next.
 const KEPT_MAX: usize = 512;
+/// Most tables that stay open within a transaction, whose rows may alternate between partitions.
+const OPEN_MAX: usize = 4 * KEPT_MAX;
 
 /// An open table, with the owners of its resources and memory.
 struct Kept {
@@ -146,6 +153,10 @@ pub struct Tables {
     transaction: u64,
     /// The tables that it has locked.
     locked: Vec<u32>,
+    /// Number of the current stint.
+    stint: u64,
+    /// The indexes that it has locked, each as often as it did.
+    index_locks: Vec<u32>,
     /// Whether the current transaction has given relations new files.
     new_files: bool,
     changes_seen: u64,
@@ -170,6 +181,8 @@ impl Tables {
             sorted: SortedEntries::new()?,
             transaction: 0,
             locked: Vec::new(),
+            stint: 0,
+            index_locks: Vec::new(),
             new_files: false,
             changes_seen: CHANGES.get(),
         })
@@ -184,18 +197,31 @@ impl Tables {
     /// closes some.
     pub fn begin(&mut self) -> Result<()> {
         self.transaction += 1;
+        self.stint += 1;
         self.locked.clear();
+        self.index_locks.clear();
         self.new_files = false;
-        if self.open.len() <= KEPT_MAX {
+        self.close_beyond(KEPT_MAX)
+    }
+
+    /// If more than `most` tables are open, closes the least recently used. Three quarters of that
+    /// number stay open. None may be in use.
+    fn close_beyond(&mut self, most: usize) -> Result<()> {
+        if self.open.len() <= most {
             return Ok(());
         }
-        let mut used: Vec<u64> = self.open.values().map(|k| k.table.locked_in).collect();
+        let age = |kept: &Kept| (kept.table.used_in, kept.table.oid);
+        let mut used: Vec<_> = self.open.values().map(age).collect();
         used.sort_unstable();
-        let oldest = used[used.len() - KEPT_MAX * 3 / 4];
-        let gone = self
-            .open
-            .extract_if(.., |_, kept| kept.table.locked_in < oldest);
+        let oldest = used[used.len() - most * 3 / 4];
+        let gone = self.open.extract_if(.., |_, kept| age(kept) < oldest);
         gone.into_iter().try_for_each(|(_, kept)| kept.close())
+    }
+
+    /// Whether the transaction has locked as many tables as the lock table has room for in each
+    /// process. Only its current changeset may add more, because the origin had room for those.
+    pub fn has_used_lock_share(&self) -> bool {
+        self.locked.len() >= guc::lock_share()
     }
 
     /// Closes all tables, because the current transaction is about to give relations and their
@@ -222,38 +248,57 @@ impl Tables {
         self.locked.iter().for_each(|table| changes.add(*table));
     }
 
-    /// Returns the table, open and locked until the end of the transaction.
+    /// Returns the table, open and locked until the end of the transaction. Its indexes are locked
+    /// until another table is asked for.
     pub fn get(&mut self, oid: u32) -> Result<&mut Table> {
-        // Taking a lock processes invalidations. So the definition is examined after that.
         if self
             .open
             .get(&oid)
-            .is_none_or(|k| k.table.locked_in != self.transaction)
+            .is_none_or(|k| k.table.used_in != self.stint)
         {
-            relation::lock(oid, sys::RowExclusiveLock as i32)?;
-            self.locked.push(oid);
-            // As in ExecOpenIndices(): who gives an index another file may lock only the index.
-            let indexes = self
-                .open
-                .get(&oid)
-                .into_iter()
-                .flat_map(|k| &k.table.indexes);
-            for index in indexes.take_while(|_| CHANGES.get() == self.changes_seen) {
-                relation::lock(relation::oid(index.handle), sys::RowExclusiveLock as i32)?;
-            }
-            if CHANGES.get() != self.changes_seen {
-                // Tables that this transaction has used are locked, so they are opened again with
-                // the same definition.
-                self.rest()?;
-                self.forget()?;
-            }
+            self.lock(oid)?;
         }
         let kept = match self.open.entry(oid) {
             Entry::Occupied(kept) => kept.into_mut(),
-            Entry::Vacant(place) => place.insert(Kept::open(oid)?),
+            Entry::Vacant(place) => place.insert(Kept::open(oid, &mut self.index_locks)?),
         };
-        kept.table.locked_in = self.transaction;
+        (kept.table.locked_in, kept.table.used_in) = (self.transaction, self.stint);
         Ok(&mut kept.table)
+    }
+
+    /// Locks a table, and its indexes if it is open. It is closed if it may have changed.
+    fn lock(&mut self, oid: u32) -> Result<()> {
+        if self.index_locks.len() >= guc::lock_share() || self.open.len() > OPEN_MAX {
+            self.end_stint()?;
+        }
+        let table = self.open.get(&oid).map(|kept| &kept.table);
+        // Taking a lock processes invalidations. So the definition is examined after that.
+        if table.is_none_or(|table| table.locked_in != self.transaction) {
+            relation::lock(oid, sys::RowExclusiveLock as i32)?;
+            self.locked.push(oid);
+        }
+        // As in ExecOpenIndices(): who gives an index another file may lock only the index.
+        let indexes = table.into_iter().flat_map(|table| &table.indexes);
+        for index in indexes.take_while(|_| CHANGES.get() == self.changes_seen) {
+            lock_index(relation::oid(index.handle), &mut self.index_locks)?;
+        }
+        if CHANGES.get() != self.changes_seen {
+            // Tables that this transaction has used are locked, so they are opened again with the
+            // same columns.
+            self.rest()?;
+            self.forget()?;
+        }
+        Ok(())
+    }
+
+    /// Completes the indexes and releases their locks, as ExecCloseIndices() does.
+    fn end_stint(&mut self) -> Result<()> {
+        self.rest()?;
+        self.stint += 1;
+        for index in self.index_locks.drain(..) {
+            relation::unlock(index, sys::RowExclusiveLock as i32)?;
+        }
+        self.close_beyond(OPEN_MAX)
     }
 
     /// A table that [`Tables::get`] has just returned, and the entries that wait.
@@ -348,7 +393,7 @@ impl Tables {
     pub fn rest(&mut self) -> Result<()> {
         self.sorted.insert()?;
         let tables = self.open.values_mut().map(|kept| &mut kept.table);
-        for table in tables.filter(|t| t.locked_in == self.transaction) {
+        for table in tables.filter(|t| t.used_in == self.stint) {
             heap::slot_clear(table.slots[0])?;
             if let Some(triggers) = table.triggers.take() {
                 triggers.close()?;
@@ -376,12 +421,19 @@ impl Tables {
     }
 }
 
+/// The transaction owns this lock, and not the owner of the table's resources.
+fn lock_index(index: u32, index_locks: &mut Vec<u32>) -> Result<()> {
+    relation::lock(index, sys::RowExclusiveLock as i32)?;
+    index_locks.push(index);
+    Ok(())
+}
+
 impl Kept {
-    /// Opens a table that the transaction has locked.
-    fn open(oid: u32) -> Result<Kept> {
+    /// Opens a table that the transaction has locked, and locks its indexes.
+    fn open(oid: u32, index_locks: &mut Vec<u32>) -> Result<Kept> {
         let owner = Owner::new()?;
         let context = Context::under_cache(c"pgr helper table")?;
-        let opened = Self::open_with(oid, &owner, &context);
+        let opened = Self::open_with(oid, &owner, &context, index_locks);
         match opened {
             Ok(table) => Ok(Kept {
                 table: Box::new(table),
@@ -395,7 +447,12 @@ impl Kept {
         }
     }
 
-    fn open_with(oid: u32, owner: &Owner, context: &Context) -> Result<Table> {
+    fn open_with(
+        oid: u32,
+        owner: &Owner,
+        context: &Context,
+        index_locks: &mut Vec<u32>,
+    ) -> Result<Table> {
         let keep = |f: &dyn Fn() -> Result<Option<Handle>>| owner.within(f);
         let handle = keep(&|| relation::open(oid, 0))?
             .ok_or_else(|| internal(format!("relation {oid} does not exist here")))?;
@@ -406,8 +463,7 @@ impl Kept {
         }
         let mut indexes = Vec::new();
         for index in relation::indexes(handle)? {
-            // The transaction owns this lock.
-            relation::lock(index, sys::RowExclusiveLock as i32)?;
+            lock_index(index, index_locks)?;
             indexes.extend(keep(&|| relation::open(index, 0))?.map(|handle| (index, handle)));
         }
         let describe = || heap::as_owner(handle, || describe(oid, handle, indexes));
@@ -444,6 +500,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         finger: None,
         search: None,
         locked_in: 0,
+        used_in: 0,
     };
     let mut best = (false, 0);
     let (mut definitions, mut digests) = (Vec::new(), Vec::new());

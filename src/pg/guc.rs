@@ -196,6 +196,13 @@ pub fn prefetches() -> bool {
     unsafe { sys::maintenance_io_concurrency > 0 }
 }
 
+/// `max_locks_per_transaction`: the share of the lock table that is meant for each process.
+#[must_use]
+pub fn lock_share() -> usize {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::max_locks_per_xact as usize }
+}
+
 /// `replication_idle_transaction_log_size` in bytes; `None` for no limit.
 #[must_use]
 pub fn idle_transaction_log_bytes() -> Option<u64> {

@@ -115,6 +115,12 @@ pub fn lock(oid: u32, mode: i32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_lock_relation(oid, mode, e) })
 }
 
+/// Undoes one call of [`lock`]. The current resource owner must be the same as it was then.
+pub fn unlock(oid: u32, mode: i32) -> Result<()> {
+    // SAFETY: plain integers.
+    guard::call0(|e| unsafe { sys::pgr_shim_unlock_relation(oid, mode, e) })
+}
+
 /// Whether this process has a lock on the relation that keeps all writers out.
 #[must_use]
 pub fn excludes_writers(rel: Handle) -> bool {

@@ -74,6 +74,7 @@ mod sequence_locks;
 mod sequences;
 mod serializable;
 mod sessions;
+mod size;
 mod start;
 mod streaming;
 mod subscription;

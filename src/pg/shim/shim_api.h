@@ -391,6 +391,7 @@ extern int	pgr_shim_report_statistics(ErrorData **edata);
 extern int	pgr_shim_owner_new(ResourceOwner *out, ErrorData **edata);
 extern int	pgr_shim_owner_free(ResourceOwner owner, ErrorData **edata);
 extern int	pgr_shim_lock_relation(Oid relid, LOCKMODE mode, ErrorData **edata);
+extern int	pgr_shim_unlock_relation(Oid relid, LOCKMODE mode, ErrorData **edata);
 extern int	pgr_shim_scan_rest(IndexScanDesc scan, ErrorData **edata);
 extern int	pgr_shim_xid(uint64 *out, ErrorData **edata);
 extern int	pgr_shim_on_xact(XactCallback xact, SubXactCallback subxact, ErrorData **edata);

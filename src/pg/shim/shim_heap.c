@@ -727,6 +727,12 @@ pgr_shim_lock_relation(Oid relid, LOCKMODE mode, ErrorData **edata)
 	GUARD(LockRelationOid(relid, mode));
 }
 
+int
+pgr_shim_unlock_relation(Oid relid, LOCKMODE mode, ErrorData **edata)
+{
+	GUARD(UnlockRelationOid(relid, mode));
+}
+
 /* Keeps a search open, but releases its buffer pins. */
 int
 pgr_shim_scan_rest(IndexScanDesc scan, ErrorData **edata)
