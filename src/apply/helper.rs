@@ -34,6 +34,10 @@ use std::time::{Duration, Instant};
 /// How long an index may fail for lack of memory or disk space before it is set aside.
 const LACK_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long a helper without work keeps statistics to itself. It is PostgreSQL's shortest time
+/// between two reports, so a busy helper seldom has to force one.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+
 /// Main function of helper `number`. Number 0 is reserved for the next GID to commit.
 pub fn main(number: u32) -> Result<()> {
     let wanted = pg::databases::of_worker();
@@ -81,6 +85,7 @@ pub fn main(number: u32) -> Result<()> {
     };
     send(ToCoordinator::HelperReady { helper: number })?;
     let mut sweeper = (number == 0).then(Sweeper::new);
+    let mut report_due = None;
     loop {
         crash_mark::clear();
         fresh::end_invalidations();
@@ -122,11 +127,22 @@ pub fn main(number: u32) -> Result<()> {
                     log_pool();
                 }
                 guard::check_interrupts()?;
-                let longest = sweeper.as_ref().and_then(Sweeper::longest_sleep);
+                let sweep = sweeper.as_ref().and_then(Sweeper::longest_sleep);
+                let report = report_before_sleep(&mut report_due)?;
+                let longest = sweep.into_iter().chain(report).min();
                 wait::idle(longest, sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
             }
         }
     }
+}
+
+/// Reports statistics as an idle backend does: what is left over is forced out when it is `due`.
+/// Returns the time until then.
+fn report_before_sleep(due: &mut Option<Instant>) -> Result<Option<Duration>> {
+    let now = Instant::now();
+    let force = due.take_if(|due| *due <= now).is_some();
+    *due = transaction::report_statistics(force)?.then(|| due.unwrap_or(now + REPORT_DELAY));
+    Ok(due.map(|due| due - now))
 }
 
 fn is_closing(database: u32) -> bool {
@@ -303,7 +319,7 @@ impl Helper {
         launchers::committed();
         read_ahead::committed();
         applied(last)?;
-        transaction::report_statistics()
+        transaction::report_statistics(false).map(drop)
     }
 
     /// Begins a transaction that has the GID of this job.

@@ -96,10 +96,13 @@ pub fn on_end(xact: sys::XactCallback, subxact: sys::SubXactCallback) -> Result<
     guard::call0(|e| unsafe { sys::pgr_shim_on_xact(xact, subxact, e) })
 }
 
-/// Reports to the statistics system. Must be called outside of transactions.
-pub fn report_statistics() -> Result<()> {
-    // SAFETY: no arguments.
-    guard::call0(|e| unsafe { sys::pgr_shim_report_statistics(e) })
+/// Reports to the statistics system, but without `force` at most once a second. Returns whether
+/// anything is left to report. Must be called outside of transactions.
+pub fn report_statistics(force: bool) -> Result<bool> {
+    // SAFETY: writes to a live local.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_report_statistics(force, out, e)
+    })
 }
 
 /// Local id of the current transaction, which counts the transactions of this process slot. 0

@@ -2,7 +2,7 @@
 
 use local_group::group::query_one;
 use nix::sys::signal::Signal;
-use support::{TIMEOUT, TestGroup, group_with, options};
+use support::{COUNTS_GIDS, TIMEOUT, TestGroup, group_with, options};
 
 const TABLES: i64 = 150;
 
@@ -87,4 +87,23 @@ fn a_batch_does_not_lock_the_tables_of_all_its_changesets() {
         heap_page_items(get_raw_page('t' || i, 0)) GROUP BY t_xmin::text) batches";
     let most = value(&group, 3, most);
     assert!(most <= 10, "{most} tables in one transaction");
+}
+
+/// A group in which helpers get no work but the test's.
+fn quiet_group(name: &str, init: &str) -> TestGroup {
+    let mut options = options(2);
+    options.configuration += COUNTS_GIDS;
+    group_with(name, options, init)
+}
+
+#[test]
+fn an_idle_helper_reports_the_rows_that_it_has_applied() {
+    let group = quiet_group("size-counts", "CREATE TABLE t (id int4 PRIMARY KEY)");
+    let mut client = group.client(1);
+    for i in 0..20 {
+        let sql = format!("INSERT INTO t VALUES ({i})");
+        client.batch_execute(&sql).expect(&sql);
+    }
+    let counted = "SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 't'";
+    group.await_own(group.member(2).expect("member"), counted, 20);
 }

@@ -387,7 +387,7 @@ extern int	pgr_shim_command_id(CommandId *out, ErrorData **edata);
 extern int	pgr_shim_next_command(ErrorData **edata);
 extern int	pgr_shim_accept_invalidations(ErrorData **edata);
 extern int	pgr_shim_is_awaited(bool *out, ErrorData **edata);
-extern int	pgr_shim_report_statistics(ErrorData **edata);
+extern int	pgr_shim_report_statistics(bool force, bool *pending, ErrorData **edata);
 extern int	pgr_shim_owner_new(ResourceOwner *out, ErrorData **edata);
 extern int	pgr_shim_owner_free(ResourceOwner owner, ErrorData **edata);
 extern int	pgr_shim_lock_relation(Oid relid, LOCKMODE mode, ErrorData **edata);

@@ -692,9 +692,9 @@ pgr_shim_is_awaited(bool *out, ErrorData **edata)
 }
 
 int
-pgr_shim_report_statistics(ErrorData **edata)
+pgr_shim_report_statistics(bool force, bool *pending, ErrorData **edata)
 {
-	GUARD(pgstat_report_stat(false));
+	GUARD(*pending = pgstat_report_stat(force) > 0);
 }
 
 /* ---------------- resources that outlive a transaction ---------------- */
