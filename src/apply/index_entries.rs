@@ -103,7 +103,7 @@ fn insert(
     };
     if !guc::enable_btree_paths() {
         target.insert(slots, computed)
-    } else if index.is_sorted {
+    } else if index.is_sorted && !table.is_searched_by(index) {
         sorted.add(target, slots, computed)
     } else if index.is_btree && check != UniqueCheck::Later {
         let mut entries = PerRow::new();

@@ -5,6 +5,10 @@
 //! rows. A run needs one scan of the table. If an index can be used, it needs one index scan for
 //! each distinct search value. A run ends before a change of a row that the run itself may produce.
 //!
+//! Nothing says which index the origin has used, and statistics may be missing or hide a frequent
+//! value. So the indexes take turns: each may meet some rows, and more in each round. The one that
+//! ends a run begins the next. So a run reads a small multiple of what the best index needs.
+//!
 //! Rows without a group id count as having one `xmin`. If no equal row has the `xmin` that the
 //! origin has sent, a second scan takes any equal row.
 
@@ -32,6 +36,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// Longer values are first compared only by their length. Most of them are compressed or stored out
 /// of line, and a scan should not read them.
 const WHOLE_MAX: usize = 2000;
+/// An index may meet at least so many rows for each change before the next one has its turn.
+const PATIENCE_MIN: usize = 8;
 
 /// The digest of an old row, and its `xmin` if that matters.
 type Sought = (u64, Option<u32>);
@@ -138,28 +144,68 @@ impl Applier<'_> {
         let run = std::mem::take(run);
         let oid = run.relation;
         self.show_written()?;
+        let table = self.tables.get(oid)?;
+        let (handle, finders) = (table.handle, 1 + table.other_finders.len());
+        let mut patience = table.patience.max(PATIENCE_MIN);
+        let mut changes: Vec<usize> = (0..run.changes.len()).collect();
+        for turn in 1.. {
+            let rows = match finders {
+                1 => usize::MAX,
+                _ => patience.saturating_mul(changes.len()),
+            };
+            changes = heap::as_owner(handle, || self.do_parts(&run, &changes, rows))?;
+            if changes.is_empty() {
+                break;
+            }
+            // The snapshot stays. If the next index leads to a row that was changed so far, the
+            // heap refuses to change it again.
+            self.tables.switch_finder(oid)?;
+            if turn % finders == 0 {
+                patience = patience.saturating_mul(4);
+            }
+        }
+        // If all indexes are poor, the next run need not find that out again. But one value that is
+        // frequent in all of them must not excuse a poor index for good.
+        self.tables.get(oid)?.patience = patience - patience / 8;
+        Ok(())
+    }
+
+    /// Applies changes of a run until its searches have met so many `rows`. Returns the others.
+    fn do_parts(
+        &mut self,
+        run: &Run<'_>,
+        changes: &[usize],
+        mut rows: usize,
+    ) -> Result<Vec<usize>> {
         // Group the changes by their search values in the index, and keep their order within each
         // group.
         let mut parts: BTreeMap<Vec<Option<&[u8]>>, Vec<usize>> = BTreeMap::new();
-        for (at, (old, ..)) in run.changes.iter().enumerate() {
-            let values = sought(self.tables.get(oid)?, old)?.unwrap_or_default();
-            parts.entry(values).or_default().push(at);
+        for at in changes {
+            let table = self.tables.get(run.relation)?;
+            let values = sought(table, &run.changes[*at].0)?.unwrap_or_default();
+            parts.entry(values).or_default().push(*at);
         }
-        let handle = self.tables.get(oid)?.handle;
-        heap::as_owner(handle, || {
-            let mut parts = parts.into_iter();
-            parts.try_for_each(|(values, changes)| self.do_part(&run, &values, changes))
-        })
+        let mut undone = Vec::new();
+        for (values, changes) in parts {
+            undone.extend(match rows {
+                0 => changes,
+                _ => self.do_part(run, &values, changes, &mut rows)?,
+            });
+        }
+        undone.sort_unstable();
+        Ok(undone)
     }
 
     /// Applies those changes of a run whose rows have these values in the index columns. Without
-    /// values, the whole table is scanned.
+    /// values, the whole table is scanned. Each row that is met counts `rows` down. Returns the
+    /// changes that are left when it is 0.
     fn do_part(
         &mut self,
         run: &Run<'_>,
         values: &[Option<&[u8]>],
         changes: Vec<usize>,
-    ) -> Result<()> {
+        rows: &mut usize,
+    ) -> Result<Vec<usize>> {
         let (oid, memory) = (run.relation, self.memory);
         // An aligned copy of the first row, from which the search values are taken.
         let mut buffer = TupleBuffer::new();
@@ -193,12 +239,12 @@ impl Applier<'_> {
         }
         for _ in 0..TRIES_MAX {
             let moved = if datums.is_empty() {
-                self.look_through_table(run, &mut left)?
+                self.look_through_table(run, &mut left, rows)?
             } else {
-                self.look_through_index(run, &datums, &mut left)?
+                self.look_through_index(run, &datums, &mut left, rows)?
             };
-            if left.is_empty() {
-                return Ok(());
+            if left.is_empty() || *rows == 0 {
+                return Ok(left.into_values().flatten().collect());
             }
             if moved {
                 self.look_again(Outcome::Moved)?;
@@ -219,23 +265,31 @@ impl Applier<'_> {
         run: &Run<'_>,
         values: &[Option<Datum>],
         left: &mut Left,
+        rows: &mut usize,
     ) -> Result<bool> {
         let mut any_moved = false;
         let mut found = self.tables.find(run.relation, values, self.snapshot)?;
         while found {
             any_moved |= self.meet(run, left)? == Some(Outcome::Moved);
-            found = !left.is_empty() && self.tables.find_next(run.relation)?;
+            *rows -= 1;
+            found = !left.is_empty() && *rows > 0 && self.tables.find_next(run.relation)?;
         }
         Ok(any_moved)
     }
 
     /// Applies changes to rows that a scan of the whole table meets, beginning where a row was
     /// found last. Returns whether a row has moved meanwhile.
-    fn look_through_table(&mut self, run: &Run<'_>, left: &mut Left) -> Result<bool> {
+    fn look_through_table(
+        &mut self,
+        run: &Run<'_>,
+        left: &mut Left,
+        rows: &mut usize,
+    ) -> Result<bool> {
         let table = self.tables.get(run.relation)?;
         let (slot, mut any_moved) = (table.found, false);
         let mut scan = TableScan::begin(table.handle, self.snapshot, table.last_block)?;
-        while !left.is_empty() && scan.next(slot)? {
+        while !left.is_empty() && *rows > 0 && scan.next(slot)? {
+            *rows -= 1;
             let block = heap::slot_tid(slot).ip_blkid;
             let outcome = self.meet(run, left)?;
             any_moved |= outcome == Some(Outcome::Moved);

@@ -22,8 +22,9 @@ use crate::pg::{extensions, guc, shmem, sys};
 use pgr_core::row::computed::{Shape, ValuePositions};
 use pgr_core::row::layout::Attrs;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Most rows that are written to the heap and the indexes together.
 pub const BATCH_ROWS: usize = 512;
@@ -47,7 +48,7 @@ pub struct Index {
     pub summarizing: bool,
     /// Whether it is a B-tree. Helpers insert into those with their own code.
     pub is_btree: bool,
-    /// Whether its entries wait in [`SortedEntries`].
+    /// Whether its entries wait in [`SortedEntries`], unless the table is searched by it.
     pub is_sorted: bool,
     /// For each column of the table, whether index entries depend on it.
     reads: Vec<bool>,
@@ -60,7 +61,7 @@ impl Index {
     }
 }
 
-/// The index in which rows are looked up.
+/// An index in which rows can be looked up.
 pub struct Finder {
     /// One of the table's open indexes.
     index: Handle,
@@ -68,6 +69,14 @@ pub struct Finder {
     pub columns: Vec<u16>,
     /// Whether the index can find rows with nulls in these columns.
     pub nulls: bool,
+    search: Option<EqualityScan>,
+}
+
+impl Finder {
+    /// Releases all buffers until the next search. The table's `found` slot must be empty.
+    fn rest(&self) -> Result<()> {
+        self.search.as_ref().map_or(Ok(()), EqualityScan::rest)
+    }
 }
 
 /// A B-tree of plain columns, whose pages can be read ahead.
@@ -106,6 +115,10 @@ pub struct Table {
     pub has_identity: bool,
     /// The index in which rows are looked up, if one can be used.
     pub finder: Option<Finder>,
+    /// Without an identity, the other indexes that could be used, in the order of their turns.
+    pub other_finders: VecDeque<Finder>,
+    /// How many rows for each change a search could meet lately, before the next index had its turn.
+    pub patience: usize,
     /// Whether the order of changes matters, because some unique index checks each change at once.
     pub is_unique: bool,
     /// Block in which a scan of the whole table last found a row.
@@ -125,11 +138,19 @@ pub struct Table {
     /// The indexes for reading ahead, once that was needed.
     trees: Option<Vec<Tree>>,
     finger: Option<Finger>,
-    search: Option<EqualityScan>,
     /// Number of the last transaction that locked the table.
     locked_in: u64,
     /// Number of the last stint that locked its indexes.
     used_in: u64,
+}
+
+impl Table {
+    /// Whether rows are looked up in this index now.
+    pub fn is_searched_by(&self, index: &Index) -> bool {
+        self.finder
+            .as_ref()
+            .is_some_and(|f| f.index == index.handle)
+    }
 }
 
 /// Most tables that stay open from one transaction to the next.
@@ -362,12 +383,12 @@ impl Tables {
         {
             return Ok(answer);
         }
-        let search = match &mut table.search {
+        let Some(finder) = &mut table.finder else {
+            return Err(internal("search in a table without an index for it"));
+        };
+        let search = match &mut finder.search {
             Some(search) => search,
             none => {
-                let Some(finder) = &table.finder else {
-                    return Err(internal("search in a table without an index for it"));
-                };
                 let (handle, index, nkeys) = (table.handle, finder.index, finder.columns.len());
                 let begin = || EqualityScan::begin(handle, index, nkeys, snapshot);
                 none.insert(owner.within(|| context.within(begin))?)
@@ -380,12 +401,26 @@ impl Tables {
     /// Finds the next row of the search that [`Tables::find`] began.
     pub fn find_next(&mut self, oid: u32) -> Result<bool> {
         let kept = self.open.get_mut(&oid).map(|k| (&mut k.table, &k.context));
-        let Some((found, search, context)) =
-            kept.and_then(|(t, context)| Some((t.found, t.search.as_mut()?, context)))
+        let Some((found, search, context)) = kept
+            .and_then(|(t, context)| Some((t.found, t.finder.as_mut()?.search.as_mut()?, context)))
         else {
             return Err(internal("a search goes on that did not begin"));
         };
         context.within(|| search.next(found))
+    }
+
+    /// Gives the turn to the next index of a table that [`Tables::get`] has just returned.
+    pub fn switch_finder(&mut self, oid: u32) -> Result<()> {
+        let (table, sorted) = self.with_sorted(oid);
+        // That index may lack entries.
+        sorted.insert()?;
+        heap::slot_clear(table.found)?;
+        if let Some(finder) = table.finder.take() {
+            finder.rest()?;
+            table.other_finders.push_back(finder);
+        }
+        table.finder = table.other_finders.pop_front();
+        Ok(())
     }
 
     /// Completes the indexes, and releases all buffers. Must be called before the end of a
@@ -402,8 +437,8 @@ impl Tables {
             if let Some(finger) = &table.finger {
                 finger.rest()?;
             }
-            if let Some(search) = &table.search {
-                search.rest()?;
+            if let Some(finder) = &table.finder {
+                finder.rest()?;
             }
             for index in &table.indexes {
                 index::insert_done(index.handle, index.info)?;
@@ -488,6 +523,8 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         indexes: Vec::new(),
         has_identity: identity.is_some(),
         finder: None,
+        other_finders: VecDeque::new(),
+        patience: 0,
         is_unique: false,
         last_block: 0,
         has_triggers: trigger::is_fired(handle, false),
@@ -498,11 +535,10 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         computed: None,
         trees: None,
         finger: None,
-        search: None,
         locked_in: 0,
         used_in: 0,
     };
-    let mut best = (false, 0);
+    let mut finders = Vec::new();
     let (mut definitions, mut digests) = (Vec::new(), Vec::new());
     for (index_oid, index) in indexes {
         let form = relation::index_form(index);
@@ -514,13 +550,10 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
             relation::close(index, 0)?;
             continue;
         }
-        // For rows without an identity, choose the index that tells most of them apart.
-        let rank = (form.indisunique, form.indnkeyatts);
         if Some(index_oid) == identity
-            || identity.is_none() && rank > best && digest.is_none() && finds_rows(index)
+            || identity.is_none() && digest.is_none() && finds_rows(index)
         {
-            best = rank;
-            table.finder = Some(finder(index));
+            finders.push(finder(index));
         }
         if Some(index_oid) == identity {
             table.finger = Finger::new(handle, index)?;
@@ -545,10 +578,13 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         });
         digests.push(digest);
     }
-    let searched = table.finder.as_ref().map(|finder| finder.index);
-    for index in &mut table.indexes {
-        index.is_sorted &= Some(index.handle) != searched;
-    }
+    // The first turn goes to the index that is likely to tell most rows apart.
+    finders.sort_by_key(|finder| {
+        let form = relation::index_form(finder.index);
+        Reverse((form.indisunique, form.indnkeyatts))
+    });
+    table.other_finders = finders.into();
+    table.finder = table.other_finders.pop_front();
     if let Some(shape) = Shape::of(definitions.iter().map(|d| &d.0)) {
         for (index, digest) in table.indexes.iter_mut().zip(digests) {
             index.computed = digest.and_then(|d| shape.place(d)).map(|p| p.1);
@@ -607,6 +643,7 @@ fn finder(index: Handle) -> Finder {
         index,
         columns: key_columns(index),
         nulls: relation::form(index).relam == sys::BTREE_AM_OID,
+        search: None,
     }
 }
 
