@@ -3,7 +3,8 @@
 //! Every `replication_check_interval`, the member that leads asks all members for a digest of each
 //! table, one after the other. A question and its answers are changesets that helpers apply on
 //! every member (`apply/row_check.rs`). Each member reads the table as of the question's GID, in a
-//! process of its own, which ends when no questions come.
+//! process of its own, which ends when no questions come and none are announced. A table that some
+//! member could not read is asked for again after the others. It never counts as equal.
 //!
 //! More often, the members compare what they have added to the hashes of their tables
 //! (`shmem/row_hashes.rs`). This shows at once that a transaction has met other rows on some
@@ -34,6 +35,7 @@ use pgr_core::shmem::members::MemberRow;
 use pgr_core::shmem::ranges::Ranges;
 use pgr_core::shmem::row_check::Question;
 use pgr_core::shmem::row_hashes::{GROUPS, Sums};
+use std::collections::VecDeque;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -41,8 +43,12 @@ use std::time::{Duration, Instant};
 
 /// How long the other members have to start their processes.
 const START_PAUSE: Duration = Duration::from_secs(1);
-/// After so much time without a question, a process ends.
+/// After so much time without a question or its announcement, a process ends.
 const IDLE: Duration = Duration::from_secs(60);
+/// After so much time, the member that leads announces again that questions follow.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(20);
+/// How often a pass asks for a table that members can't compare.
+const ROUNDS: u32 = 3;
 /// After a table, its reader rests for this many times as long. So comparisons take 3 % of a
 /// processor.
 const REST: u32 = 33;
@@ -125,6 +131,7 @@ pub fn begin_here() {
         .checks
         .database
         .store(membership::number(), Ordering::SeqCst);
+    (shmem::chores().checks.is_announced).store(1, Ordering::SeqCst);
     if let Some(process) = shmem::chores().checks.process() {
         latch::wake(process);
     }
@@ -171,7 +178,7 @@ pub fn main() -> Result<()> {
         own: None,
         heard: Instant::now(),
     };
-    let mut pass = None;
+    let (mut pass, mut announced) = (None, Instant::now());
     if leads() {
         pass = Pass::begin()?;
         if pass.is_none() {
@@ -189,11 +196,15 @@ pub fn main() -> Result<()> {
         if let Some((gid, relation)) = shmem::chores().checks.question.asked() {
             checker.read(gid, Oid(relation))?;
         }
+        if checks.is_announced.swap(0, Ordering::SeqCst) == 1 {
+            announced = Instant::now();
+        }
         let finding = checker.judge()?;
+        let awaits_answers = checker.own.as_ref().is_some_and(|own| !own.is_judged);
         let goes_on = match &mut pass {
             Some(pass) => pass.go_on(&checker, finding)?,
             // A new leader needs a process that asks.
-            None => checker.heard.elapsed() <= IDLE && !leads(),
+            None => (awaits_answers || checker.heard.max(announced).elapsed() <= IDLE) && !leads(),
         };
         if !goes_on {
             return Ok(());
@@ -283,7 +294,7 @@ impl Checker<'_> {
         let (name, gid) = (&own.name, own.gid);
         match &finding {
             Finding::Open if own.since.elapsed() < TIMEOUT + own.took * 10 => return Ok(None),
-            Finding::Open | Finding::Equal => {}
+            Finding::Open | Finding::Equal | Finding::Unknown => {}
             Finding::Wrong => give_up(own)?,
             Finding::Others(members) => {
                 let members: Vec<String> = members.iter().map(ToString::to_string).collect();
@@ -425,6 +436,14 @@ struct Pass {
     /// When the group was asked for it, until the answers are judged.
     asked: Option<Instant>,
     next: Instant,
+    /// When the other members were last told that questions follow.
+    announced: Instant,
+    /// The first round asks for all tables, and each later one for those that were left unknown.
+    round: u32,
+    /// The tables that a later round has still to ask for.
+    again: VecDeque<u32>,
+    /// The tables that this round could not compare.
+    unknown: VecDeque<u32>,
     equal: usize,
     others: usize,
 }
@@ -445,44 +464,80 @@ impl Pass {
             last: 0,
             asked: None,
             next: Instant::now() + START_PAUSE,
+            announced: Instant::now(),
+            round: 1,
+            again: VecDeque::new(),
+            unknown: VecDeque::new(),
             equal: 0,
             others: 0,
         }))
     }
 
-    /// Asks for the next table when it is time. Returns false if there is none.
-    fn go_on(&mut self, checker: &Checker<'_>, finding: Option<Finding>) -> Result<bool> {
-        if let Some(finding) = finding {
-            self.asked = None;
-            if finding == Finding::Equal {
-                self.equal += 1;
-            } else {
-                self.others += 1;
-            }
-            let took = checker.own.as_ref().map_or(Duration::ZERO, |own| own.took);
-            self.next = Instant::now() + took * REST;
-        }
-        // A question may get lost with the majority.
-        let is_lost = |asked: Instant| checker.heard < asked && asked.elapsed() > IDLE;
-        if self.asked.is_some_and(|asked| !is_lost(asked)) || Instant::now() < self.next {
-            return Ok(leads());
-        }
-        if checker.heard.elapsed() > IDLE / 2 {
-            // The processes of other members may have ended.
-            say(Content::Begin)?;
-        }
-        let next = checker.memory.within(|| {
+    /// Keeps the processes of other members alive, and gives those that have ended time to start.
+    fn announce(&mut self) -> Result<()> {
+        self.announced = Instant::now();
+        self.next = self.next.max(self.announced + START_PAUSE);
+        say(Content::Begin)
+    }
+
+    /// The next table of this round.
+    fn next_table(&mut self) -> Result<Option<u32>> {
+        let first = |condition: String| -> Result<Option<u32>> {
             transaction::begin()?;
-            let next = query::first(&format!(
-                "SELECT min(oid) FROM pg_class WHERE oid > {} AND (oid >= 16384 OR oid = 'pg_largeobject'::regclass)
+            let first = query::first(&format!(
+                "SELECT min(oid) FROM pg_class WHERE {condition} AND (oid >= 16384 OR oid = 'pg_largeobject'::regclass)
                  AND relkind IN ('r', 'm') AND relpersistence = 'p' AND relispopulated
                  AND {} >> (oid::int8 % {GROUPS})::int4 & 1 = 1",
-                self.last, self.groups
+                self.groups
             ))?;
-            transaction::commit().map(|()| next)
-        })?;
-        let Some(next) = next.and_then(|oid| oid.parse().ok()) else {
-            let (equal, others) = (self.equal, self.others);
+            transaction::commit()?;
+            Ok(first.and_then(|oid| oid.parse().ok()))
+        };
+        if self.round == 1 {
+            return first(format!("oid > {}", self.last));
+        }
+        // A table may have been dropped meanwhile.
+        while let Some(table) = self.again.pop_front() {
+            if first(format!("oid = {table}"))?.is_some() {
+                return Ok(Some(table));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Asks for the next table when it is time. Returns false if there is none.
+    fn go_on(&mut self, checker: &Checker<'_>, finding: Option<Finding>) -> Result<bool> {
+        // A question may get lost with the majority.
+        let is_lost = |asked: &mut Instant| checker.heard < *asked && asked.elapsed() > IDLE;
+        if let Some(finding) = finding {
+            self.asked = None;
+            match finding {
+                Finding::Equal => self.equal += 1,
+                Finding::Open | Finding::Unknown => self.unknown.push_back(self.last),
+                Finding::Wrong | Finding::Others(_) | Finding::Undecided => self.others += 1,
+            }
+            let took = checker.own.as_ref().map_or(Duration::ZERO, |own| own.took);
+            self.next = self.next.max(Instant::now() + took * REST);
+        } else if self.asked.take_if(is_lost).is_some() {
+            self.unknown.push_back(self.last);
+        }
+        if self.announced.elapsed() > ANNOUNCE_INTERVAL {
+            self.announce()?;
+        }
+        if self.asked.is_some() || Instant::now() < self.next {
+            return Ok(leads());
+        }
+        let Some(next) = checker.memory.within(|| self.next_table())? else {
+            let unknown = self.unknown.len();
+            if unknown > 0 && self.round < ROUNDS {
+                let text =
+                    format!("members could not compare {unknown} of their tables, and try again");
+                elog::log(sys::LOG, &text);
+                self.round += 1;
+                self.again = std::mem::take(&mut self.unknown);
+                return self.announce().map(|()| leads());
+            }
+            let (equal, others) = (self.equal, self.others + unknown);
             elog::log(
                 sys::LOG,
                 &format!(

@@ -1,6 +1,7 @@
 //! Applying needs no more than the origin needed, and leaves a member knowing as much.
 
 use local_group::group::query_one;
+use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use support::{COUNTS_GIDS, TIMEOUT, TestGroup, group_with, options};
 
@@ -140,4 +141,28 @@ fn a_row_without_a_key_is_found_by_an_index_that_tells_it_apart() {
         client.batch_execute(sql).expect(sql);
     }
     group.assert_identical();
+}
+
+#[test]
+fn a_table_that_a_member_has_not_read_is_asked_for_again_and_is_not_equal() {
+    let group = quiet_group("size-unknown", "CREATE TABLE a (); CREATE TABLE b ()");
+    let mut locker = group.client(2);
+    locker.batch_execute("BEGIN; LOCK a").expect("lock");
+    for member in group.running() {
+        let setting = "replication_check_interval = 1s\n";
+        member.configure(setting).expect("configure");
+        let reload = "SELECT pg_reload_conf()";
+        member.execute("postgres", "reload", reload).expect(reload);
+    }
+    let logs_with = |wanted: &str| {
+        let read =
+            |member: &local_group::Server| std::fs::read_to_string(&member.log).expect("a log");
+        let logs = || Some(group.running().map(read).collect::<String>());
+        wait_for(TIMEOUT, || logs().filter(|logs| logs.contains(wanted))).expect(wanted)
+    };
+    let logs = logs_with("members have compared their tables");
+    assert!(!logs.contains(" 0 differ"), "{logs}");
+    assert!(logs.contains("of their tables, and try again"), "{logs}");
+    locker.batch_execute("COMMIT").expect("commit");
+    logs_with("tables: 3 are equal, 0 differ");
 }

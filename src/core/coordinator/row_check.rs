@@ -95,8 +95,10 @@ impl Content {
 pub enum Finding {
     /// Some members have not answered yet.
     Open,
-    /// All members that know have the same rows.
+    /// All connected members have read the table, and have the same rows.
     Equal,
+    /// No difference was found, but a member does not know, or there is none to compare with.
+    Unknown,
     /// This member is wrong, because a majority of the group agrees on other rows.
     Wrong,
     /// These members differ from the majority.
@@ -124,12 +126,16 @@ pub fn judge(own: u64, answers: &[(MemberId, u64)], voters: &[(MemberId, bool)])
         return Finding::Open;
     }
     let Some(reference) = majority.or(known.first()) else {
-        return Finding::Equal;
+        return Finding::Unknown;
     };
+    let is_unknown = |(member, _): &(MemberId, bool)| digest(*member) == Some(UNKNOWN);
+    let is_compared = !voters.iter().any(is_unknown) && known.len() >= voters.len().min(2);
     let others = known.iter().filter(|k| k.1 != reference.1).map(|k| k.0);
     let others: Vec<MemberId> = others.collect();
     match (others.is_empty(), majority) {
-        (true, _) => Finding::Equal,
+        // Members that can't read a table don't know that their rows are equal.
+        (true, _) if is_compared && reference.1 != DAMAGED => Finding::Equal,
+        (true, _) => Finding::Unknown,
         (false, Some(_)) => Finding::Others(others),
         (false, None) => Finding::Undecided,
     }
@@ -166,10 +172,6 @@ mod tests {
     fn who_does_not_know_or_is_away_has_no_say() {
         let unknown = answers(&[7, UNKNOWN, 8]);
         assert_eq!(judge(7, &unknown, &THREE), Finding::Undecided);
-        assert_eq!(
-            judge(UNKNOWN, &answers(&[7, 7, UNKNOWN]), &THREE),
-            Finding::Equal
-        );
         let mut away = THREE;
         away[2].1 = false;
         assert_eq!(judge(7, &answers(&[7, 7]), &away), Finding::Equal);
@@ -177,6 +179,23 @@ mod tests {
             judge(DAMAGED, &answers(&[7, 7, DAMAGED]), &THREE),
             Finding::Wrong
         );
+    }
+
+    #[test]
+    fn unknown_is_never_equal() {
+        for digests in [
+            [7, 7, UNKNOWN],
+            [7, UNKNOWN, UNKNOWN],
+            [UNKNOWN; 3],
+            [DAMAGED; 3],
+        ] {
+            for own in digests {
+                assert_eq!(judge(own, &answers(&digests), &THREE), Finding::Unknown);
+            }
+        }
+        let alone = [THREE[0], (MemberId(2), false)];
+        assert_eq!(judge(7, &answers(&[7]), &alone), Finding::Unknown);
+        assert_eq!(judge(7, &answers(&[7]), &THREE[..1]), Finding::Equal);
     }
 
     #[test]

@@ -30,6 +30,8 @@ pub struct Checks {
     pub database: AtomicU32,
     /// On the member that leads, the groups of tables that are still to be read there, or 0.
     pub groups: AtomicU32,
+    /// Helpers set it to 1 when more questions are announced. The process that reads resets it.
+    pub is_announced: AtomicU32,
     /// Slot + 1 of the process that reads the rows on this server, 0 while there is none. Written
     /// by that process.
     process: AtomicU32,
