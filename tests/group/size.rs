@@ -166,3 +166,29 @@ fn a_table_that_a_member_has_not_read_is_asked_for_again_and_is_not_equal() {
     locker.batch_execute("COMMIT").expect("commit");
     logs_with("tables: 3 are equal, 0 differ");
 }
+
+#[test]
+fn analyze_counts_the_rows_of_a_table_that_its_transaction_has_defined() {
+    let group = quiet_group(
+        "size-analyze",
+        "CREATE TABLE altered (id int4); CREATE TABLE granted (id int4)",
+    );
+    for (table, definition) in [
+        ("keyed", "CREATE TABLE keyed (id int4 PRIMARY KEY)"),
+        ("altered", "ALTER TABLE altered ADD n int4"),
+        ("granted", "GRANT SELECT ON granted TO PUBLIC"),
+        (
+            "parent",
+            "CREATE TABLE parent (id int4) PARTITION BY RANGE (id); CREATE TABLE part PARTITION OF parent DEFAULT",
+        ),
+    ] {
+        let fill = format!("INSERT INTO {table} SELECT generate_series(1, 20)");
+        group.execute(
+            1,
+            &format!("BEGIN; {definition}; {fill}; ANALYZE {table}; COMMIT"),
+        );
+    }
+    group.assert_identical();
+    let counted = "SELECT count(*) FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind <> 'i' AND reltuples = 20";
+    assert_eq!(value(&group, 2, counted), 5);
+}

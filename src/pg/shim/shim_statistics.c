@@ -92,6 +92,30 @@ pgr_shim_store_statistic(bool is_extended, const uint8 *bytes, uint32 length, Er
 	PGR_GUARD(edata, store_statistic(is_extended, bytes, length));
 }
 
+/*
+ * Would heap_inplace_lock() pass all who have locked this row?  A helper locks
+ * a row before it updates it, and the new version inherits that lock.
+ */
+static bool
+has_harmless_lockers(HeapTupleHeader row)
+{
+	TransactionId xmax = HeapTupleHeaderGetRawXmax(row);
+	MultiXactMember *members;
+	int			n;
+
+	if (!HEAP_XMAX_IS_LOCKED_ONLY(row->t_infomask))
+		return false;
+	if ((row->t_infomask & HEAP_XMAX_IS_MULTI) == 0)
+		return TransactionIdIsCurrentTransactionId(xmax) ||
+			HEAP_XMAX_IS_KEYSHR_LOCKED(row->t_infomask);
+	n = GetMultiXactIdMembers(xmax, &members, false, true);
+	for (int i = 0; i < n; i++)
+		if (members[i].status != MultiXactStatusForKeyShare &&
+			!TransactionIdIsCurrentTransactionId(members[i].xid))
+			return false;
+	return true;
+}
+
 /* Can this row of pg_class be overwritten without a wait?  Its tuple lock keeps it so. */
 static bool
 is_quiet(Relation catalog, ItemPointerData tid)
@@ -99,13 +123,15 @@ is_quiet(Relation catalog, ItemPointerData tid)
 	HeapTupleData tuple = {.t_self = tid};
 	Buffer		buffer;
 	TM_Result	state;
+	bool		quiet;
 
 	if (!heap_fetch(catalog, SnapshotAny, &tuple, &buffer, false))
 		return false;
 	LockBuffer(buffer, BUFFER_LOCK_SHARE);
 	state = HeapTupleSatisfiesUpdate(&tuple, GetCurrentCommandId(false), buffer);
+	quiet = state == TM_Ok || (state == TM_BeingModified && has_harmless_lockers(tuple.t_data));
 	UnlockReleaseBuffer(buffer);
-	return state == TM_Ok;
+	return quiet;
 }
 
 static void
