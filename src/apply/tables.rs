@@ -117,7 +117,7 @@ pub struct Table {
     pub finder: Option<Finder>,
     /// Without an identity, the other indexes that could be used, in the order of their turns.
     pub other_finders: VecDeque<Finder>,
-    /// How many rows for each change a search could meet lately, before the next index had its turn.
+    /// How many rows for each change a search could meet lately, before the next index took over.
     pub patience: usize,
     /// Whether the order of changes matters, because some unique index checks each change at once.
     pub is_unique: bool,

@@ -24,7 +24,7 @@ impl Table<'_> {
         (self.listed(self.lists[slot as usize].objects)).map(|record| record.lock().as_object())
     }
 
-    /// Asserts that each record in use is in one list of its session, and that the counts are right.
+    /// Asserts that each record in use is in one list of its session, and that counts are right.
     pub(in crate::locks) fn audit(&self) {
         let (mut used, mut unreported) = (0, 0);
         for (slot, lists) in (0..).zip(self.lists.iter()) {
