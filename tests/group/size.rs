@@ -160,8 +160,9 @@ fn a_table_that_a_member_has_not_read_is_asked_for_again_and_is_not_equal() {
         let logs = || Some(group.running().map(read).collect::<String>());
         wait_for(TIMEOUT, || logs().filter(|logs| logs.contains(wanted))).expect(wanted)
     };
-    let logs = logs_with("members have compared their tables");
-    assert!(!logs.contains(" 0 differ"), "{logs}");
+    // Each database has a pass of its own, which also reads `pg_largeobject`.
+    let logs = logs_with("tables: 2 are equal, 1 differ");
+    assert!(!logs.contains("tables: 3 are equal"), "{logs}");
     assert!(logs.contains("of their tables, and try again"), "{logs}");
     locker.batch_execute("COMMIT").expect("commit");
     logs_with("tables: 3 are equal, 0 differ");
