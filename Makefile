@@ -17,22 +17,22 @@ demo: setup ## three members under pgbench, verified to be identical
 	scripts/build-pg pgsql demo
 	build/pgsql/bin/pgr demo
 
-test: pg-check ## a test of each mechanism: units, simulation, real groups, the data of earlier releases
+test: setup ## a test of each mechanism: units, simulation, real groups, the data of earlier releases
 	$(TEST) test
 
-test-more: pg-check ## the other tests: the rest of the groups, PostgreSQL's suites, other software, upgrades
+test-more: setup ## the other tests: the rest of the groups, PostgreSQL's suites, other software, upgrades
 	$(TEST) gate full
 
-test-quick: pg-check ## unit tests, and a choice of those with real groups
+test-quick: setup ## unit tests, and a choice of those with real groups
 	$(TEST) unit quick-groups
 
-test-gate: pg-check ## the gate: lint, test, PostgreSQL's suites on a group, a history, and a tenth of the rest
+test-gate: setup ## the gate: lint, test, PostgreSQL's suites on a group, a history, and a tenth of the rest
 	$(TEST) lint test gate
 
-test-full: pg-check ## the full run: the gate and all of test-more, with fresh seeds
+test-full: setup ## the full run: the gate and all of test-more, with fresh seeds
 	$(TEST) lint test gate full
 
-test-long: pg-check pg pg-stock ## the long run: also the optimized server, more seeds, Miri, loom, fuzzing, the image and the chart
+test-long: pg pg-stock ## the long run: also the optimized server, more seeds, Miri, loom, fuzzing, the image and the chart
 	$(TEST) lint test gate full long
 
 fuzz: setup ## the decoders of changesets, frames, pins, log segments and failover slots, each for FUZZ_SECONDS (600)

@@ -12,6 +12,7 @@ mkdir "$place"
 	awk '/^```sh$/ {inside = 1; next} /^```$/ {inside = 0} inside' "$top/docs/setup.md"
 } >"$work/commands"
 run() { (cd "$place" && as_account env -u PGDATABASE -u PGOPTIONS HOME="$place" LC_ALL=C.UTF-8 PATH="$bin:$PATH" "$@"); }
+server_logs() { find "$place" -maxdepth 2 -name 'm?.log'; }
 at_exit+=("stop_servers")
 stop_servers() {
 	local member

@@ -6,8 +6,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What every suite depends on: the product, its build, and the harness.
-const COMMON: [&str; 10] = [
+/// What every suite depends on: the product, its build, the harness, and the files that suites
+/// borrow from each other.
+const COMMON: [&str; 13] = [
+    "deploy",
+    "tests/random/away.rs",
+    "tests/core_isolation/balancer.rs",
     "src",
     "pg-patches",
     "scripts",
@@ -38,8 +42,7 @@ impl Inputs {
             for entry in std::fs::read_dir(top.join(&folder))? {
                 let entry = entry?;
                 let (path, kind) = (folder.join(entry.file_name()), entry.file_type()?);
-                if MADE.iter().any(|made| path == Path::new(made)) || path.ends_with("__pycache__")
-                {
+                if is_made(&path) {
                     continue;
                 } else if kind.is_dir() {
                     folders.push(path);
@@ -67,8 +70,9 @@ impl Inputs {
         (u16::from_le_bytes([a, b]) % 10) as u8
     }
 
-    /// Changes with the suite's command, and with each file that it depends on.
-    pub fn of(&self, suite: &Suite) -> String {
+    /// Changes with the suite's command, with its fresh seed, and with each file that it depends
+    /// on.
+    pub fn of(&self, suite: &Suite, seed: u64) -> String {
         let is_read = |path: &Path, name: &str| match name {
             "." => true,
             "docs" => path.starts_with("docs") || path == Path::new("README.md"),
@@ -79,9 +83,18 @@ impl Inputs {
                 || suite.reads.iter().any(|name| is_read(path, name))
         };
         let mut hasher = blake3::Hasher::new();
-        hasher.update(format!("{} {:?}", suite.command, suite.tenth).as_bytes());
+        let command = suite.command.replace("$PGR_SEED", &seed.to_string());
+        hasher.update(format!("{command} {:?}", suite.tenth).as_bytes());
         self.digest(hasher, counts).to_hex()[..16].to_owned()
     }
+}
+
+/// Whether a build or a run has written this, as `make test | tee test.log` does.
+fn is_made(path: &Path) -> bool {
+    let is_output = path.extension().is_some_and(|e| e == "log" || e == "out");
+    MADE.iter().any(|made| path == Path::new(made))
+        || path.ends_with("__pycache__")
+        || is_output && path.iter().count() == 1
 }
 
 fn is_readme(path: &Path) -> bool {
@@ -102,7 +115,7 @@ mod tests {
     #[test]
     fn a_result_holds_until_the_product_or_the_suites_own_files_change() {
         let suite = &crate::table::parse("a test tap 1 - - sim,docs x", 0).expect("a table")[0];
-        let changes = |path| with(path, "old").of(suite) != with(path, "new").of(suite);
+        let changes = |path| with(path, "old").of(suite, 1) != with(path, "new").of(suite, 1);
         for path in [
             "src/lib.rs",
             "tests/support/lib.rs",
@@ -117,6 +130,25 @@ mod tests {
             "src/core/README.md",
         ] {
             assert!(!changes(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_result_of_fresh_seeds_holds_only_for_those() {
+        let table = "a full tap 1 - - - x $PGR_SEED\nb full tap 1 - - - x";
+        let suites = crate::table::parse(table, 0).expect("a table");
+        let inputs = with("src/lib.rs", "");
+        assert_ne!(inputs.of(&suites[0], 1), inputs.of(&suites[0], 2));
+        assert_eq!(inputs.of(&suites[1], 1), inputs.of(&suites[1], 2));
+    }
+
+    #[test]
+    fn the_output_of_a_run_is_no_input() {
+        for path in ["ci.log", "nohup.out", "build", "tests/clients/__pycache__"] {
+            assert!(is_made(Path::new(path)), "{path}");
+        }
+        for path in ["tests/build", "tests/core_regress/a.out", "README.md"] {
+            assert!(!is_made(Path::new(path)), "{path}");
         }
     }
 

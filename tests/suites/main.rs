@@ -84,7 +84,7 @@ struct Run {
 
 impl Run {
     fn has_passed(&self, suite: &Suite) -> bool {
-        let inputs = self.inputs.of(suite);
+        let inputs = self.inputs.of(suite, self.seed);
         let last = self.record.runs(&suite.name, &inputs).next();
         last.is_some_and(|entry| entry.has_passed)
     }
@@ -136,7 +136,7 @@ impl Run {
             seconds,
             commit: self.commit.clone(),
             seed: self.seed,
-            inputs: self.inputs.of(suite),
+            inputs: self.inputs.of(suite, self.seed),
             exit,
         })?;
         Ok(has_passed)
@@ -238,7 +238,7 @@ fn run() -> Result<bool, Box<dyn Error>> {
     Ok(report::print(
         &wanted,
         &run.record,
-        &run.inputs,
+        |suite| run.inputs.of(suite, seed),
         options.expected_skips.as_deref(),
     ))
 }

@@ -1,6 +1,5 @@
 //! The end of a run's output: each suite's time and commit, skips, failures, and the sum.
 
-use crate::inputs::Inputs;
 use crate::record::Record;
 use crate::table::{Format, Suite};
 use crate::tally::{self, Tally};
@@ -38,9 +37,10 @@ impl Sum {
     }
 }
 
+/// In the list, `*` stands for all tests of a row.
 fn is_listed(list: &str, row: &str, test: &str) -> bool {
-    list.lines()
-        .any(|line| line.split_once(' ') == Some((row, test)))
+    let mut lines = list.lines().filter_map(|line| line.split_once(' '));
+    lines.any(|listed| listed == (row, test) || listed == (row, "*"))
 }
 
 /// Prints the report, and returns whether all have passed. A suite that has not run on these
@@ -49,7 +49,7 @@ fn is_listed(list: &str, row: &str, test: &str) -> bool {
 pub fn print(
     suites: &[&Suite],
     record: &Record,
-    inputs: &Inputs,
+    inputs_of: impl Fn(&Suite) -> String,
     expected_skips: Option<&str>,
 ) -> bool {
     let mut sum = Sum::default();
@@ -58,7 +58,7 @@ pub fn print(
         "suite", "passed", "failed", "skipped", "seconds"
     );
     for suite in suites {
-        let (name, inputs) = (&suite.name, inputs.of(suite));
+        let (name, inputs) = (&suite.name, inputs_of(suite));
         let mut runs = record.runs(name, &inputs);
         let Some(last) = runs.next() else {
             if suite.tier.is_some() {

@@ -60,7 +60,7 @@ impl Tally {
     fn read_cargo(&mut self, log: &str) -> bool {
         let (mut test, mut in_failures, mut is_explained) = ("", false, false);
         let (mut skipped, mut unsupported) = (BTreeSet::new(), BTreeSet::new());
-        let mut failed = Vec::new();
+        let (mut failed, mut with_incidents) = (Vec::new(), BTreeSet::new());
         for mut line in log.lines() {
             if let Some((name, rest)) =
                 (line.strip_prefix("test ")).and_then(|l| l.split_once(" ... "))
@@ -82,7 +82,7 @@ impl Tally {
                 self.passed += count(1).unwrap_or(0usize).saturating_sub(skipped.len());
                 failed.resize(count(3).unwrap_or(0), "a test");
                 for test in failed.drain(..) {
-                    match unsupported.contains(test) {
+                    match unsupported.contains(test) && !with_incidents.contains(test) {
                         true => self.skip(test, "the server has no injection points"),
                         false => self.failed.push(test.into()),
                     }
@@ -91,6 +91,7 @@ impl Tally {
                 (in_failures, skipped, unsupported) = Default::default();
             } else if in_failures {
                 unsupported.extend(line.contains(NO_INJECTION_POINTS).then_some(test));
+                with_incidents.extend(line.starts_with("undeclared in ").then_some(test));
                 failed.extend(line.strip_prefix("    "));
             } else if let Some(reason) = line.strip_prefix("skipped: ")
                 && skipped.insert(test)
@@ -227,14 +228,18 @@ ok - Barman # SKIP no pip";
 ERROR: Injection points are not supported by this build
 ---- broken stdout ----
 members differ
+---- crashed stdout ----
+ERROR: Injection points are not supported by this build
+undeclared in m2.log: a bug: terminated by signal 11
 failures:
     broken
+    crashed
     held
-test result: FAILED. 0 passed; 2 failed; 0 ignored";
+test result: FAILED. 0 passed; 3 failed; 0 ignored";
         let skipped = [("held", "the server has no injection points")];
         assert_eq!(
             Tally::of(Format::Cargo, log, false),
-            tally(0, &["broken"], &skipped)
+            tally(0, &["broken", "crashed"], &skipped)
         );
     }
 

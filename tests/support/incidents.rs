@@ -23,12 +23,18 @@ pub enum Incident {
 
 const DECLARES: &str = "the test declares: ";
 
-/// What no test can declare: a failed assertion of C or Rust, and a segmentation fault.
-const BUGS: [&str; 3] = [
+/// What no test can declare: a failed assertion of C or Rust, and the signals of a program's own
+/// faults. These are SIGILL, SIGBUS, SIGFPE and SIGSEGV.
+const BUGS: [&str; 6] = [
     "TRAP: ",
     "postgres_r: panic at ",
+    "terminated by signal 4:",
+    "terminated by signal 7:",
+    "terminated by signal 8:",
     "terminated by signal 11:",
 ];
+/// Unless a PANIC comes before it, this is the end of a damaged heap or of an overflown stack.
+const ABORTED: &str = "terminated by signal 6:";
 
 /// The one panic that a test can cause on purpose: by an error at the commit turn. It is a crash.
 const AFTER_TURN: &str =
@@ -104,13 +110,16 @@ pub fn undeclared(log: &str, is_gone: bool) -> Vec<String> {
         seen.extend(is_first.then_some(incident));
         is_first && !log.contains(&format!("{DECLARES}{incident:?}"))
     };
-    let mut lines = log.lines();
+    let (mut lines, mut has_panicked) = (log.lines(), false);
     while let Some(line) = lines.next() {
         // The message of a panic follows its place. Other processes may log in between.
         let is_caused = || {
             line.contains("channel.rs") && lines.clone().take(20).any(|l| l.contains(AFTER_TURN))
         };
-        if BUGS.iter().any(|words| line.contains(words)) && !is_caused() {
+        has_panicked |= line.contains("PANIC: ");
+        let is_aborted = line.contains(ABORTED) && !has_panicked;
+        has_panicked &= !line.contains("database system is ready");
+        if is_aborted || BUGS.iter().any(|words| line.contains(words)) && !is_caused() {
             found.push(format!("a bug: {line}"));
         } else if let Some(incident) = postmaster.read(line).filter(|one| is_new(*one)) {
             found.push(format!("{incident:?}: {line}"));
@@ -206,6 +215,15 @@ mod tests {
         assert_eq!(kinds(&[START, place, AFTER_TURN], false), ["Crash"]);
         let other = "PANIC:  postgres_r: locks outlast their transaction";
         assert_eq!(kinds(&[START, place, other], false), ["a bug", "Crash"]);
+    }
+
+    #[test]
+    fn an_abort_is_a_bug_unless_a_panic_explains_it() {
+        let aborted = "LOG:  client backend (PID 7) was terminated by signal 6: Aborted";
+        let (panic, ready) = ("PANIC:  no space left", "LOG:  database system is ready");
+        assert_eq!(kinds(&[START, panic, aborted], false), ["Crash"]);
+        let log = [START, panic, aborted, ready, aborted];
+        assert_eq!(kinds(&log, false), ["Crash", "a bug"]);
     }
 
     #[test]
