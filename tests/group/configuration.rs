@@ -14,7 +14,9 @@ use postgres::{Client, NoTls};
 use std::fs;
 use std::process::{Child, Command};
 use support::archive::{Restored, base_backup};
-use support::{TIMEOUT, TestGroup, await_state, filled_first, group, group_with};
+use support::{
+    Incident, TIMEOUT, TestGroup, await_state, filled_first, group, group_with, incidents,
+};
 
 const INIT: &str = "CREATE EXTENSION injection_points;
     CREATE ROLE intern LOGIN; CREATE ROLE tuner LOGIN;
@@ -559,6 +561,8 @@ fn an_empty_server_without_room_for_prepared_transactions_has_it_at_its_next_sta
         "BEGIN; INSERT INTO t DEFAULT VALUES; PREPARE TRANSACTION 'p'",
     );
     let empty = empty_server(&mut group, "max_prepared_transactions = 0\n");
+    // Its recovery fails.
+    incidents::declare(&empty, &[Incident::Crash]);
     // It may have ended before pg_ctl has seen it.
     drop(empty.start(TIMEOUT));
     wait_for(TIMEOUT, || empty.pid().is_none().then_some(())).expect("it ends");
