@@ -131,10 +131,12 @@ eventually() { # command…
 }
 ask() { on "$1" psql -XAt -h localhost -U postgres app -c "$2" 2>>"$work/log"; }
 kill_all() { # machine
-	local pid
+	local pid log
 	for pid in $(ip netns pids "$net$1"); do kill -KILL "$pid" 2>/dev/null || true; done
 	until [ -z "$(ip netns pids "$net$1")" ]; do sleep 0.1; done
-	[ ! -e "$homes/$1/log" ] || echo 'pgr: all processes of this server were killed' >>"$homes/$1/log"
+	for log in "$homes/$1"/*log; do
+		[ ! -e "$log" ] || echo 'pgr: all processes of this server were killed' >>"$log"
+	done
 }
 lose() { # machine; with all that it has
 	kill_all "$1"
