@@ -4,6 +4,8 @@
 # shellcheck disable=SC2154  # The library sets these variables.
 . "$(dirname "$0")/lib/page.sh"
 page=$top/docs/moving.md
+# An empty server joins by taking a copy.
+declared+=([member3.log]=Resync)
 debian=/usr/lib/postgresql/15/bin
 [ -x "$debian/postgres" ] || debian=$bin
 [ "${OLD:-$debian}" != "$bin" ] || skip "a move from an earlier major version" "PostgreSQL 15 is not installed"
