@@ -20,6 +20,8 @@ stop_servers() {
 }
 check "the page has commands" [ "$(wc -l <"$work/commands")" -gt 30 ]
 check "they lead to three members and back out" run timeout 300 bash "$work/commands"
+# Member 2 joins as an empty server, by taking a copy.
+declares "$place/group/m2.log" Resync
 said() { grep -qF -- "$1" "$work/log"; }
 run timeout 60 pg_ctl -D group/m1 -l group/m1.log -w start >"$work/log" 2>&1
 run psql -XAt -h 127.0.0.1 -p 5501 -U postgres app -c 'SELECT name FROM items' >"$work/log" 2>&1
