@@ -6,7 +6,7 @@
 . "$(dirname "$0")/lib/page.sh"
 page=$top/docs/backups.md
 # Empty servers join by taking a copy.
-declared+=([m2.log]=Resync [m3.log]=Resync)
+for member in m2 m3; do declares "$place/$member.log" Resync; done
 
 barman=$trees/barman
 install_barman() {
@@ -29,7 +29,7 @@ barman_restores() { # file with a time, rows
 		follow "Restore with Barman" && prints "$2" 'sort items.txt'
 }
 new_copy() {
-	declared['m3.log']+=' Failure'
+	declares "$place/m3.log" Failure
 	run "psql -p 5603 -c 'CREATE EXTENSION injection_points' -c \"SELECT injection_points_attach('replication-apply', 'error')\"
 		psql -c \"INSERT INTO items VALUES ('copied')\"
 		until grep -q 'the data was replaced' m3.log && psql -p 5603 -c SELECT; do sleep 0.1; done"

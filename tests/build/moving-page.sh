@@ -5,7 +5,7 @@
 . "$(dirname "$0")/lib/page.sh"
 page=$top/docs/moving.md
 # An empty server joins by taking a copy.
-declared+=([member3.log]=Resync)
+declares "$place/member3.log" Resync
 debian=/usr/lib/postgresql/15/bin
 [ -x "$debian/postgres" ] || debian=$bin
 [ "${OLD:-$debian}" != "$bin" ] || skip "a move from an earlier major version" "PostgreSQL 15 is not installed"

@@ -39,6 +39,16 @@ take_down() {
 	umount "$store/graph/overlay" 2>/dev/null || true
 	rm -rf "$store"
 }
+# The judge gets a container's log before that is removed. It can't see the processes of containers.
+keep_logs() { # incidents…
+	local name log
+	for name in $(podman ps -a --format '{{.Names}}'); do
+		log=$work/$name
+		podman logs "$name" >"$log" 2>&1 && was_killed "$log" && declares "$log" "$@" && keep_log "$log"
+	done
+}
+# Empty members join by taking a copy.
+server_logs() { keep_logs Resync; }
 explain() { podman ps -aq | while read -r id; do podman logs --tail 25 "$id" 2>&1; done; }
 
 built() {
@@ -101,11 +111,12 @@ killed() { started one && podman kill one && podman wait one && started one; }
 step "it starts again, also after a kill" logged killed
 step "the scripts have run once, as user 999" gives xz,zst,999 \
 	sql "SELECT string_agg(script, ',') FROM runs"
+keep_logs Crash
 logged podman rm -f one
 confined() {
 	podman run -d --name two --network none --user 999:999 --read-only --cap-drop all \
 		--tmpfs /run/postgresql:mode=1777 -e POSTGRES_PASSWORD=x postgres-r &&
-		at_last is_healthy two && podman rm -f two
+		at_last is_healthy two && keep_logs && podman rm -f two
 }
 step "it runs without root or a writable image, as in the chart" logged confined
 
@@ -144,14 +155,15 @@ wiped() {
 		started trial_member1_1 && reaches 3
 }
 step "the first member loses its data, and comes back" logged wiped
-again() { inside podman-compose down && inside podman-compose up -d && is_up; }
+# The first member was stopped without time to shut down.
+again() { keep_logs Resync Crash && inside podman-compose down && inside podman-compose up -d && is_up; }
 from_page() { grep -E "^($1)=" "$top/docs/containers.md" >>.env; }
 from_page PGR_BACKUP_DIR
 step "all containers are made anew, with backups" logged again
 step "they have all $rows rows" gives "$rows" sql 'SELECT count(*) FROM items'
 has_backup() { podman logs "trial_member$1_1" 2>&1 | grep 'took a full backup'; }
 restored() {
-	at_last has_backup 1 && sql 'INSERT INTO items VALUES (0)' && inside podman-compose down &&
+	at_last has_backup 1 && sql 'INSERT INTO items VALUES (0)' && keep_logs && inside podman-compose down &&
 		podman volume rm trial_member{1,2,3} && from_page 'PGR_GROUP|PGR_RESTORE' &&
 		inside podman-compose up -d && is_up && gives $((rows + 1)) sql 'SELECT count(*) FROM items'
 }

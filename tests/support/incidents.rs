@@ -6,6 +6,7 @@
 
 use local_group::server::KILLED;
 use local_group::{LocalGroup, Server};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 /// What a server does by itself when something has gone wrong.
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 pub enum Incident {
     /// A process dies, and takes the others with it.
     Crash,
-    /// The coordinator ends while its server goes on.
+    /// The coordinator ends while its server goes on, or a helper dies of an error of its own.
     Restart,
     /// The member takes a new copy, or joins again as a new member.
     Resync,
@@ -21,7 +22,8 @@ pub enum Incident {
     Failure,
 }
 
-const DECLARES: &str = "the test declares: ";
+pub const DECLARES: &str = "the test declares: ";
+const STARTING: &str = "LOG:  starting PostgreSQL";
 
 /// What no test can declare: a failed assertion of C or Rust, and the signals of a program's own
 /// faults. These are SIGILL, SIGBUS, SIGFPE and SIGSEGV.
@@ -39,6 +41,9 @@ const ABORTED: &str = "terminated by signal 6:";
 /// The one panic that a test can cause on purpose: by an error at the commit turn. It is a crash.
 const AFTER_TURN: &str =
     "PANIC:  postgres_r: a certified transaction failed between its commit turn";
+
+/// The routine ends of a helper: it is told to stop, or its database is dropped as it starts.
+const ROUTINE_ENDS: [&str; 2] = ["due to administrator command", "FATAL:  database "];
 
 const SIGNS: [(&str, Incident); 6] = [
     ("PANIC: ", Incident::Crash),
@@ -75,12 +80,32 @@ struct Postmaster {
     is_stopping: bool,
     /// The crash restart that comes next is the one by which a resync ends.
     swaps_data: bool,
+    /// The processes that have logged a FATAL error which is no routine end of a helper.
+    dying: HashSet<u32>,
+}
+
+/// The process that has written a line, by the `[%p]` of `log_line_prefix`.
+fn writer(line: &str) -> Option<u32> {
+    number_after(line, "[")
+}
+
+fn number_after(line: &str, words: &str) -> Option<u32> {
+    let mut numbers = line
+        .split_once(words)?
+        .1
+        .split(|c: char| !c.is_ascii_digit());
+    numbers.next()?.parse().ok()
+}
+
+/// The postmaster that has started last.
+pub fn last_postmaster(log: &str) -> Option<u32> {
+    writer(log.lines().rfind(|line| line.contains(STARTING))?)
 }
 
 impl Postmaster {
     fn read(&mut self, line: &str) -> Option<Incident> {
         let says = |words| line.contains(words);
-        if says("LOG:  starting PostgreSQL") {
+        if says(STARTING) {
             let before = std::mem::take(self);
             self.is_up = true;
             return before.is_up.then_some(Incident::Crash);
@@ -95,6 +120,11 @@ impl Postmaster {
             return (!std::mem::take(&mut self.swaps_data)).then_some(Incident::Crash);
         } else if says("worker \"replication coordinator\"") && says("exited with exit code 1") {
             return (!self.is_stopping).then_some(Incident::Restart);
+        } else if says("worker \"replication helper\"") && says("exited with exit code 1") {
+            let has_died = number_after(line, "(PID ").is_some_and(|pid| self.dying.remove(&pid));
+            return (has_died && !self.is_stopping).then_some(Incident::Restart);
+        } else if says("FATAL:  ") && !ROUTINE_ENDS.into_iter().any(says) {
+            self.dying.extend(writer(line));
         }
         let sign = SIGNS.iter().find(|(words, _)| line.contains(words));
         sign.map(|(_, incident)| *incident)
@@ -200,6 +230,17 @@ mod tests {
     fn a_shutdown_excuses_no_later_end_of_the_coordinator() {
         let log = [START, STOP, DOWN, START, COORDINATOR];
         assert_eq!(kinds(&log, false), ["Restart"]);
+    }
+
+    #[test]
+    fn a_helper_may_be_ended_but_must_not_die() {
+        let exit =
+            "[1] LOG:  background worker \"replication helper\" (PID 7) exited with exit code 1";
+        let ended = "[7] FATAL:  terminating background worker due to administrator command";
+        let of_a_client = "[8] FATAL:  out of memory";
+        assert_eq!(kinds(&[START, ended, of_a_client, exit], false), [""; 0]);
+        let died = "[7] FATAL:  out of memory";
+        assert_eq!(kinds(&[START, died, exit], false), ["Restart"]);
     }
 
     #[test]

@@ -384,8 +384,8 @@ impl Server {
     }
 }
 
-fn alive(pid: Pid) -> bool {
-    // A zombie counts as gone.
+/// Whether a process runs. A zombie counts as gone.
+pub fn alive(pid: Pid) -> bool {
     stat(pid.as_raw(), 0).is_some_and(|state| state != "Z")
 }
 

@@ -134,9 +134,7 @@ kill_all() { # machine
 	local pid log
 	for pid in $(ip netns pids "$net$1"); do kill -KILL "$pid" 2>/dev/null || true; done
 	until [ -z "$(ip netns pids "$net$1")" ]; do sleep 0.1; done
-	for log in "$homes/$1"/*log; do
-		[ ! -e "$log" ] || echo 'pgr: all processes of this server were killed' >>"$log"
-	done
+	for log in "$homes/$1"/*log; do was_killed "$log"; done
 }
 lose() { # machine; with all that it has
 	kill_all "$1"

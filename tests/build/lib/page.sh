@@ -28,16 +28,7 @@ prints() { # lines joined by spaces, commands
 	run "$2" && [ "$(paste -sd ' ' "$work/log")" = "$1" ]
 }
 
-# The incidents that a test declares, by the name of the log. The pages' servers don't append to their logs, and would write
-# over a declaration there. So the judge gets copies.
-declare -A declared
-server_logs() {
-	local log copy incident
-	while read -r log; do
-		copy=$(mktemp "$work/${log##*/}.XXXX") && cp "$log" "$copy" && echo "$copy"
-		for incident in ${declared[${log##*/}]:-}; do declares "$copy" "$incident"; done
-	done < <(find "$place" -maxdepth 3 -type f -name '*log')
-}
+server_logs() { find "$place" -maxdepth 3 -type f -name '*log'; }
 at_exit+=(stop_servers)
 stop_servers() {
 	local file

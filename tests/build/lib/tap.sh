@@ -31,16 +31,22 @@ check() { # name, command…
 # Servers must have no crash, restart, resync or failure that a test has not declared (tests/support/incidents.rs).
 # A test with servers defines `server_logs`, which names their logs, one a line.
 declares() { # log, incidents…
-	printf 'the test declares: %s\n' "${@:2}" >>"$1"
+	echo "${@:2}" >>"$1.declared"
 }
-# Keeps a log for the judge, before it is emptied or removed.
+# Tells the judge that the test has killed a server, in the words of `local_group::server::KILLED`.
+was_killed() { # log
+	[ ! -e "$1" ] || echo 'pgr: all processes of this server were killed' >>"$1"
+}
+# Keeps a log and its declarations for the judge, before it is emptied or removed.
 keep_log() { # log
-	local name=${1%/log}
-	[ ! -e "$1" ] || cp "$1" "$(mktemp "$work/kept.${name##*/}.XXXX")"
+	local name=${1%/log} kept
+	[ -e "$1" ] || return 0
+	kept=$(mktemp "$work/kept.${name##*/}.XXXX") && cp "$1" "$kept"
+	[ ! -e "$1.declared" ] || mv "$1.declared" "$kept.declared"
 }
 logs_are_calm() {
 	local logs
-	mapfile -t logs < <(server_logs && find "$work" -maxdepth 1 -name 'kept.*')
+	mapfile -t logs < <(server_logs && find "$work" -maxdepth 1 -name 'kept.*' ! -name '*.declared')
 	(cd "$top" && $CARGO run -q --locked --profile assert --bin incidents -- "${logs[@]}") >"$work/log" 2>&1
 }
 

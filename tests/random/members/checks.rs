@@ -4,7 +4,7 @@ use super::Checked;
 use super::session::Session;
 use local_group::{LocalGroup, Server, status, verify};
 use std::collections::BTreeSet;
-use support::{TIMEOUT, await_state};
+use support::{TIMEOUT, await_state, incidents};
 
 /// No member's log may have a line with one of these.
 const ALARMS: [&str; 9] = [
@@ -102,11 +102,12 @@ fn same_dumps(group: &LocalGroup) -> Checked {
     })
 }
 
-/// No log has an alarm, and all members are online.
+/// No log has an alarm or an incident, and all members are online. Some suites empty their logs
+/// after each run, so the judge at the end of the test would see only the last one.
 pub fn healthy(group: &LocalGroup) -> Checked {
+    incidents::judge(group)?;
     for server in &group.servers {
-        let log = std::fs::read(&server.log).expect("the log of a member");
-        if let Some(line) = alarm(&String::from_utf8_lossy(&log)) {
+        if let Some(line) = alarm(&incidents::read(&server.log)) {
             return Err(format!("{line}\nin the log of member {}", server.number));
         }
         let mut now = status::group_state(server).map_err(|e| e.to_string())?;
