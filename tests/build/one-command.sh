@@ -47,7 +47,7 @@ other_order() {
 step "two machines that both come first in their lists form nothing" other_order
 
 killed() { # machine, expression
-	says "$1" "$2" && signal KILL "$1" && { wait "${job_of[$1]}" || boot "$1"; }
+	says "$1" "$2" && signal KILL "$1" && was_killed "$homes/$1/log" && { wait "${job_of[$1]}" || boot "$1"; }
 }
 interrupted() {
 	boot b && killed a 'running bootstrap script' && says a 'the script hangs' &&
