@@ -84,7 +84,7 @@ step "SIGTERM stops a server that restarts after a crash" logged recovering
 install -d -o "$(account)" "$homes/volume"
 step "pgr join needs nothing but its volume" attempt c pgr join -D ../volume --no-vote \
 	--from 'host=a user=postgres' --listen 10.0.0.3:7501
-crash c
+crash c && was_killed "$homes/volume/server.log"
 
 cp "$top/tests/build/lib/service.py" "$homes"
 sed "s|@bin@|$programs|; s|/var/lib/postgres-r/%i|data|; s|/etc/postgres-r/%i|main|" \
