@@ -43,7 +43,11 @@ const AFTER_TURN: &str =
     "PANIC:  postgres_r: a certified transaction failed between its commit turn";
 
 /// The routine ends of a helper: it is told to stop, or its database is dropped as it starts.
-const ROUTINE_ENDS: [&str; 2] = ["due to administrator command", "FATAL:  database "];
+const ROUTINE_ENDS: [&str; 3] = [
+    "due to administrator command",
+    "FATAL:  database ",
+    "FATAL:  cannot connect to invalid database ",
+];
 
 const SIGNS: [(&str, Incident); 6] = [
     ("PANIC: ", Incident::Crash),
