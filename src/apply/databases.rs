@@ -231,6 +231,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             pg::remove(database)?;
             latch::stop_point(c"replication-database-files");
             failover::forget_database(databases::number(database))?;
+            crate::member::row_check::forget_database(databases::number(database));
             databases::remove(database)?;
         }
         &Change::Rename { database, ref name } => {

@@ -29,16 +29,12 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
     let checks = &shmem::chores().checks;
     match content {
         Content::Begin => row_check::begin_here(),
-        Content::Ask { relation } => match checks.process().filter(|_| row_check::is_due_here()) {
-            Some(process) => {
-                let about = (process, relation.0);
-                await_snapshot(&checks.question, about, gid, SNAPSHOT_TIMEOUT)?;
-            }
-            None => {
-                row_check::begin_here();
-                row_check::does_not_know(gid)?;
-            }
-        },
+        Content::Ask { relation } => ask(relation.0, gid, true)?,
+        Content::AskPiece(piece) => {
+            let relation = piece.relation;
+            ask(relation, gid, row_check::note_progress(gid, Some(piece)))?;
+        }
+        Content::End => drop(row_check::note_progress(gid, None)),
         Content::Answer { gid, digest } => {
             inquiry::record(
                 Subject::Question(gid),
@@ -65,6 +61,23 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
         }
     }
     Ok(())
+}
+
+/// Has the process of this server answer a question, if it `is_known` what that asks for.
+fn ask(relation: u32, gid: Gid, is_known: bool) -> Result<()> {
+    let checks = &shmem::chores().checks;
+    match checks
+        .process()
+        .filter(|_| is_known && row_check::is_due_here())
+    {
+        Some(process) => {
+            await_snapshot(&checks.question, (process, relation), gid, SNAPSHOT_TIMEOUT)
+        }
+        None => {
+            row_check::begin_here();
+            row_check::does_not_know(gid)
+        }
+    }
 }
 
 /// All lower GIDs are visible now, and higher ones come after this transaction.

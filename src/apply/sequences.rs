@@ -87,12 +87,7 @@ fn apply(rel: Handle, change: SequenceChange, header: &Header, gid: Gid) -> Resu
             let state = State { last, called };
             sequence::write(rel, None, Tuple::new(state, 0))?;
             with_ranges(|ranges| ranges.forget(name(membership::number(), oid.0), gid));
-            with_table(|table| {
-                table
-                    .head
-                    .stocks
-                    .set(Space(oid.0, membership::number()), gid)
-            });
+            with_table(|table| table.stocks.set(Space(oid.0, membership::number()), gid));
         }
         SequenceChange::Take {
             want,
@@ -102,7 +97,6 @@ fn apply(rel: Handle, change: SequenceChange, header: &Header, gid: Gid) -> Resu
             if let Some(Answer::Values(_, values)) = take(rel, want, gid)? {
                 with_table(|table| {
                     table
-                        .head
                         .stocks
                         .extend(Space(oid.0, membership::number()), gid, values)
                 });

@@ -1,4 +1,4 @@
-//! The changeset of the current transaction, which is built in imessage memory.
+//! The changeset of the current transaction, which is built in the memory of its process.
 
 use super::relation::Relation;
 use super::{row_hashes, serializable, trigger};
@@ -17,12 +17,11 @@ use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, Oid};
 use pgr_core::limits::{
     AT_TURN_BYTES_MAX, AT_TURN_ENTRIES_MAX, CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX,
-    FRAGMENT_BYTES, POOL_BLOCK_BYTES,
+    FRAGMENT_BYTES, POOL_BLOCK_BYTES, SMALL_CHANGESET_BYTES,
 };
-use pgr_core::session::budget::{Budget, SMALL_BYTES};
 use pgr_core::session::savepoints::{KeyStamp, KeyTruncations, Savepoints};
 use pgr_core::shmem::row_hashes::{GROUPS, Sums};
-use pgr_core::shmem::{ChainWriter, Class, horizon};
+use pgr_core::shmem::{Class, horizon};
 use pgr_core::writeset::hash::{Digest, KeyHash, What};
 use pgr_core::writeset::table_mode;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -30,8 +29,8 @@ use std::ffi::CStr;
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
 
-/// Builder of a changeset in imessage memory.
-pub type ChainBuilder = Builder<ChainWriter<'static>>;
+/// Builder of a changeset in the memory of this process.
+pub type ChangesetBuilder = Builder<Vec<u8>>;
 
 /// What a key stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +42,7 @@ pub struct KeyUse {
 }
 
 struct State {
-    builder: Option<ChainBuilder>,
+    builder: Option<ChangesetBuilder>,
     marks: Savepoints<(RollbackMark, Sums)>,
     cuts: KeyTruncations,
     local_effects: bool,
@@ -67,7 +66,7 @@ thread_local! {
             drops_replorigin: false,
         }))
     };
-    /// Number of blocks for changesets under construction. It never changes.
+    /// Number of blocks for changesets on their way to the coordinator. It never changes.
     static BLOCKS: OnceCell<u32> = const { OnceCell::new() };
     /// Local id of the transaction that [`announce`] announced last.
     static ANNOUNCED: Cell<u32> = const { Cell::new(0) };
@@ -103,7 +102,12 @@ pub fn relations() -> Relations {
 
 /// Size of the changeset so far, without what has gone ahead.
 pub fn bytes() -> usize {
-    with(|state| state.builder.as_ref().map_or(0, ChainBuilder::total_bytes))
+    with(|state| {
+        state
+            .builder
+            .as_ref()
+            .map_or(0, ChangesetBuilder::total_bytes)
+    })
 }
 
 /// The keys that the changeset would have if it ended now, and the relations for all of whose rows
@@ -146,10 +150,6 @@ pub fn enter() -> Result<()> {
     Ok(())
 }
 
-fn sink() -> ChainWriter<'static> {
-    ChainWriter::new(shmem::shared().pool(), Class::Local, shmem::my_slot())
-}
-
 /// Which captured data exceeds its memory limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Excess {
@@ -165,11 +165,12 @@ pub fn excess() -> Excess {
         let builder = state.builder.as_ref();
         builder.map_or(Excess::default(), |b| {
             let (keys, entries) = (b.keys_bytes(), b.entries_bytes());
-            if keys + entries <= SMALL_BYTES {
+            if keys + entries <= SMALL_CHANGESET_BYTES {
                 return Excess::default();
             }
-            let limit = budget().share(keys + entries);
-            let limit = limit.min(guc::changeset_memory().max(SMALL_BYTES));
+            // The keys and the entries must fit into one changeset, beside the next change.
+            let limit = (largest() * 7 / 16).min(guc::changeset_memory());
+            let limit = limit.max(SMALL_CHANGESET_BYTES);
             let (large, keys_count) = (b.has_fragments(), b.counts().0 as usize);
             let entries_max = if large || state.changes_schema {
                 limit.min(FRAGMENT_BYTES)
@@ -194,46 +195,31 @@ pub fn coarsen() -> Result<()> {
     with(|state| match &mut state.builder {
         Some(builder) => {
             let bytes = builder.total_bytes();
-            builder.coarsen(sink()).map_err(|Full| no_memory(bytes))
+            builder.coarsen(Vec::new()).map_err(|Full| no_memory(bytes))
         }
         None => Ok(()),
     })
 }
 
 /// Takes out entries that are to be sent ahead of COMMIT.
-pub fn take_ahead() -> Option<Taken<ChainWriter<'static>>> {
+pub fn take_ahead() -> Option<Taken<Vec<u8>>> {
     with(|state| {
         let builder = state.builder.as_mut()?;
         state.ahead_bytes += builder.entries_bytes();
-        Some(builder.take_entries(sink(), state.marks.open().map(|(mark, _)| mark)))
+        Some(builder.take_entries(Vec::new(), state.marks.open().map(|(mark, _)| mark)))
     })
 }
 
 /// Takes the correction for fragments that were sent ahead and then rolled back.
-pub fn take_correction() -> Option<Taken<ChainWriter<'static>>> {
-    with(|state| state.builder.as_mut()?.take_correction(sink()))
-}
-
-/// Whether the next change would fail for want of memory.
-pub fn lacks_room() -> bool {
-    let own = bytes();
-    own > SMALL_BYTES && budget().lacks_room(own)
-}
-
-fn budget() -> Budget {
-    let pool = shmem::shared().pool();
-    let all = BLOCKS.with(|blocks| *blocks.get_or_init(|| pool.total_blocks(Class::Local)));
-    Budget {
-        all: all as usize * POOL_BLOCK_BYTES,
-        free: pool.free_blocks(Class::Local) as usize * POOL_BLOCK_BYTES,
-    }
+pub fn take_correction() -> Option<Taken<Vec<u8>>> {
+    with(|state| state.builder.as_mut()?.take_correction(Vec::new()))
 }
 
 fn start() -> Result<()> {
     serializable::check_snapshot()?;
     announce()?;
     with(|state| {
-        state.builder = Some(Builder::new(sink(), sink()));
+        state.builder = Some(Builder::new(Vec::new(), Vec::new()));
         state.cuts.begin();
         state.ahead_bytes = 0;
     });
@@ -320,7 +306,7 @@ pub fn replorigin_key(name: &CStr, drops: bool) -> Result<()> {
 /// Appends entries about rows of `relation`.
 pub fn entries(
     relation: &Relation,
-    add: impl FnOnce(&mut ChainBuilder) -> std::result::Result<(), Full>,
+    add: impl FnOnce(&mut ChangesetBuilder) -> std::result::Result<(), Full>,
 ) -> Result<()> {
     append(|builder| {
         let natts = relation.attrs.len() as u16;
@@ -360,7 +346,7 @@ pub fn sequence(oid: u32, change: SequenceChange) -> Result<()> {
 
 /// Appends to the changeset that [`enter`] has begun.
 pub(super) fn append(
-    add: impl FnOnce(&mut ChainBuilder) -> std::result::Result<(), Full>,
+    add: impl FnOnce(&mut ChangesetBuilder) -> std::result::Result<(), Full>,
 ) -> Result<()> {
     with(|state| match &mut state.builder {
         Some(builder) => append_to(builder, add),
@@ -369,13 +355,12 @@ pub(super) fn append(
 }
 
 fn append_to(
-    builder: &mut ChainBuilder,
-    add: impl FnOnce(&mut ChainBuilder) -> std::result::Result<(), Full>,
+    builder: &mut ChangesetBuilder,
+    add: impl FnOnce(&mut ChangesetBuilder) -> std::result::Result<(), Full>,
 ) -> Result<()> {
     let result = add(builder);
     let bytes = builder.total_bytes();
     match result {
-        Ok(()) if bytes > SMALL_BYTES && budget().is_exceeded(bytes) => Err(no_memory(bytes)),
         Ok(()) if bytes <= largest() => Ok(()),
         Ok(()) => Err(too_large(bytes)),
         Err(Full) => Err(no_memory(bytes)),
@@ -386,7 +371,9 @@ fn append_to(
 pub fn largest() -> usize {
     let kilobytes = shmem::reports().changeset_kb.load(Ordering::Relaxed);
     let said = (kilobytes > 0).then_some((kilobytes as usize) << 10);
-    said.map_or(CHANGESET_BYTES_MAX, |bytes| bytes.min(CHANGESET_BYTES_MAX))
+    let count = || shmem::shared().pool().total_blocks(Class::Local);
+    let own = BLOCKS.with(|blocks| *blocks.get_or_init(count)) as usize * POOL_BLOCK_BYTES;
+    said.unwrap_or(own).min(own).min(CHANGESET_BYTES_MAX)
 }
 
 pub fn too_large(bytes: usize) -> PgError {
@@ -404,19 +391,8 @@ pub fn too_large(bytes: usize) -> PgError {
 }
 
 pub fn no_memory(bytes: usize) -> PgError {
-    let Budget { all, free } = budget();
-    // `bytes` doesn't include the data that did not fit; that is larger than `free`.
-    if bytes + free >= all / 2 {
-        PgError::new("54000", "transaction changes too much to be replicated")
-            .detail(format!(
-                "A change does not fit beside the {bytes} bytes of others; there are {all} for all transactions."
-            ))
-            .hint("Make rows smaller, or raise replication_imessage_buffers.")
-    } else {
-        PgError::new("53200", "out of memory for the changesets of transactions")
-            .detail(format!("Of {all} bytes {free} are free."))
-            .hint("Try again, or raise replication_imessage_buffers.")
-    }
+    PgError::new("53200", "out of memory")
+        .detail(format!("Failed to enlarge a changeset of {bytes} bytes."))
 }
 
 /// How the transaction has used replicated data.
@@ -442,7 +418,7 @@ pub fn extent() -> Extent {
 /// A transaction that is about to be multicast.
 pub struct Pending {
     /// The changeset.
-    pub builder: ChainBuilder,
+    pub builder: ChangesetBuilder,
     /// The transaction has effects that its changeset doesn't carry. They are lost if a helper
     /// commits it.
     pub local_effects: bool,
@@ -469,24 +445,24 @@ pub fn take() -> Option<Pending> {
 impl Pending {
     /// Takes out the entries of a schema change, or the last ones of a large transaction, unless
     /// they are few.
-    pub fn take_rest(&mut self) -> Option<Taken<ChainWriter<'static>>> {
+    pub fn take_rest(&mut self) -> Option<Taken<Vec<u8>>> {
         let builder = &mut self.builder;
         let has_entries = builder.counts().1 > 0;
         let (is_large, are_many) = (
             builder.has_fragments(),
-            builder.entries_bytes() > SMALL_BYTES,
+            builder.entries_bytes() > SMALL_CHANGESET_BYTES,
         );
         let goes_ahead = match self.changes_schema {
             true => is_large || are_many,
             false => is_large && are_many && shmem::lock_state().mode().applies_large_ahead(),
         };
-        (has_entries && goes_ahead).then(|| builder.take_entries(sink(), []))
+        (has_entries && goes_ahead).then(|| builder.take_entries(Vec::new(), []))
     }
 
     /// Takes the correction for fragments that were sent ahead and then rolled back. Must be called
     /// before [`Pending::complete`].
-    pub fn take_correction(&mut self) -> Option<Taken<ChainWriter<'static>>> {
-        self.builder.take_correction(sink())
+    pub fn take_correction(&mut self) -> Option<Taken<Vec<u8>>> {
+        self.builder.take_correction(Vec::new())
     }
 
     /// Adds the keys of relations that replace keys of rows. If entries went ahead, adds the list

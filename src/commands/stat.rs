@@ -1,10 +1,9 @@
-//! Functions of the statistics views: `pg_stat_replication_group`, `pg_stat_replication_members`,
-//! `pg_stat_replication_health`, `pg_stat_replication_conflicts` and
-//! `pg_stat_replication_open_transactions`.
+//! Functions of the statistics views, whose names begin with `pg_stat_replication_`.
 
+use crate::member::row_check;
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
-use crate::process::{databases, disks, founding};
+use crate::process::{databases, disks, founding, membership};
 use crate::worker::trips;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
@@ -14,6 +13,10 @@ use std::ffi::{CString, c_char, c_void};
 use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+
+/// In microseconds.
+const DAY: i64 = 86_400_000_000;
+const JULIAN_DAY_OF_2000: i64 = 2_451_545;
 
 /// Result of a set-returning function, built row by row from the text of its columns.
 pub(super) struct Rows {
@@ -86,11 +89,11 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     let failure = match state {
         GroupState::Failed => shmem::group().failure.get(),
         GroupState::Stalled => disks::problem(),
-        GroupState::Lagging => disks::LAGS.into(),
+        GroupState::Lagging => disks::lack().unwrap_or_else(|| disks::LAGS.into()),
         GroupState::Joining if !shmem::reports().join_problem.get().is_empty() => {
             shmem::reports().join_problem.get()
         }
-        _ => shmem::reports().engine_problem.get(),
+        _ => disks::lack().unwrap_or_else(|| shmem::reports().engine_problem.get()),
     };
     let failure = Some(failure).filter(|text| !text.is_empty());
     let members = shmem::reports().members.get();
@@ -177,6 +180,48 @@ pub unsafe fn health(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
             seconds(row.round_trip),
             seconds(row.flush),
         ])?;
+    }
+    Ok(null())
+}
+
+/// Returns one row for the group log of this server.
+///
+/// # Safety
+/// `call` must be the call data of the SQL function.
+pub unsafe fn log(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let Some(mut rows) = unsafe { begin(call) }? else {
+        return Ok(null());
+    };
+    let log = &shmem::reports().log;
+    let (keep, rate) = (log.keep_bytes.load(Relaxed), log.rate.load(Relaxed));
+    rows.add(&[
+        some(log.bytes.load(Relaxed)),
+        some(keep),
+        some(rate),
+        keep.checked_div(rate).and_then(some),
+        log.copy.load(Relaxed).checked_sub(1).and_then(some),
+    ])?;
+    Ok(null())
+}
+
+/// Returns one row for each table of this database that the members have compared.
+///
+/// # Safety
+/// `call` must be the call data of the SQL function.
+pub unsafe fn comparisons(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let Some(mut rows) = unsafe { begin(call) }?.filter(|_| membership::is_member()) else {
+        return Ok(null());
+    };
+    for (table, result) in row_check::results().read() {
+        // A Julian day is the one form of input that needs no calendar.
+        let (days, micros) = (result.time.div_euclid(DAY), result.time.rem_euclid(DAY));
+        let (day, seconds) = (days + JULIAN_DAY_OF_2000, micros / 1_000_000);
+        let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+        let fraction = micros % 1_000_000;
+        let time = format!("J{day} {hour:02}:{minute:02}:{second:02}.{fraction:06}+00");
+        rows.add(&[some(table), Some(time), some(result.is_equal)])?;
     }
     Ok(null())
 }

@@ -1,6 +1,6 @@
 //! Values as bytes, little endian. A list is its length as u32, and its items.
 
-use crate::ids::{Gid, Incarnation, MemberId};
+use crate::ids::{Gid, Incarnation, MemberId, MessageId};
 use bytes::{Buf, BufMut};
 
 /// A value that can be sent or stored.
@@ -95,6 +95,12 @@ pub use variants;
 fields!(Gid { 0 });
 fields!(MemberId { 0 });
 fields!(Incarnation { 0 });
+fields!(MessageId {
+    member,
+    incarnation,
+    number
+});
+
 impl Codec for bool {
     fn put(&self, out: &mut impl BufMut) {
         out.put_u8((*self).into());

@@ -32,6 +32,8 @@ pub const FRAGMENT_BYTES: usize = 1 << 20;
 /// Bytes of entries after which entries can be cut into fragments. The cut is after the row that
 /// exceeds this size.
 pub const FRAGMENT_PART_BYTES: usize = 16 << 10;
+/// Nothing of a changeset up to this size is sent ahead of COMMIT, unless an index must be built.
+pub const SMALL_CHANGESET_BYTES: usize = 64 << 10;
 /// Minimum size of entries for compression, in a changeset or a fragment.
 pub const COMPRESSED_FROM_BYTES: usize = 2 << 10;
 /// With the new defaults, a transaction with more entries or more of their bytes sends them ahead.
@@ -57,10 +59,11 @@ const _: () = assert!(PACE_FIRST_TICKS < PACE_TICKS && STREAM_REPORT_TICKS < PAC
 /// Above this number of keys, a transaction drops duplicates. If that is not enough, keys of whole
 /// relations replace the others.
 pub const KEYS_EXACT_MAX: usize = 64 << 10;
-/// Maximum number of transactions in a group whose fragments wait for their changesets.
+/// Maximum number of transactions in a group whose fragments wait for their changesets. This bound
+/// and the next two hold only with the rules of releases before 0.6.0.
 pub const OPEN_TRANSACTIONS_MAX: usize = 256;
 /// If more bytes were ordered since the last checkpoint, no new transaction may send fragments
-/// while others are open. A checkpoint waits until none is open.
+/// while others are open.
 pub const OPEN_ADMIT_BYTES: u64 = 16 << 30;
 /// If more bytes were ordered since the last checkpoint, all open transactions fail.
 pub const OPEN_BYTES_MAX: u64 = 64 << 30;
@@ -68,6 +71,12 @@ pub const OPEN_BYTES_MAX: u64 = 64 << 30;
 pub const OPEN_SILENT_BYTES: u64 = 4 << 30;
 /// Disk space of the group log that must stay free when fragments are written.
 pub const LOG_RESERVE_BYTES: u64 = 256 << 20;
+/// Without `replication_log_keep_size`, at least so much of the log is kept for an absent member.
+pub const LOG_KEEP_BYTES: u64 = 1 << 30;
+/// So many of the newest segments are read at a start. Of older ones, only summaries are.
+pub const LOG_SEGMENTS_READ: usize = 64;
+/// A member that catches up takes no deliveries while so many changesets wait for a helper.
+pub const BACKLOG_MAX: usize = 256 << 10;
 /// How long a base backup can ask for the group's secret, in seconds.
 pub const INVITATION_SECONDS: u32 = 3 * 86_400;
 /// Maximum number of connections that have not authenticated yet.
@@ -88,8 +97,8 @@ const _: () = assert!(KEEPALIVE_TICKS * 3 < SILENCE_TICKS);
 pub const SHARED_FROM_BYTES: usize = 2 << 10;
 /// Size of a block of the imessage pool.
 pub const POOL_BLOCK_BYTES: usize = 8 << 10;
-/// Maximum number of keys that the certifier retains. Above it the oldest are dropped, and
-/// transactions that need them fail with 40001.
+/// Maximum number of keys that the certifier retains. Above it the oldest go into its
+/// summary, which has at most as many entries.
 pub const CERTIFIER_KEYS_MAX: usize = 4 << 20;
 /// Maximum number of read keys of a SERIALIZABLE transaction. Above it, keys of whole relations
 /// replace the others.
@@ -231,8 +240,11 @@ pub const LOANS_MAX: usize = 256;
 pub const LISTED_KEYS_MAX: usize = 16 << 10;
 /// The filters of a member's loans have at most so many words of 64 bits.
 pub const FILTER_WORDS_MAX: usize = 512 << 10;
-/// Number of sequences whose unused values a member keeps for their home.
-pub const SEQUENCE_STOCKS_MAX: usize = 4096;
+/// A member keeps the unused values of at least so many sequences, and of one for so many bytes of
+/// `replication_lock_buffers`.
+pub const SEQUENCE_STOCKS_MIN: usize = 4096;
+/// See [`SEQUENCE_STOCKS_MIN`].
+pub const LOCK_BYTES_PER_STOCK: usize = 1024;
 /// A member relies on its read lease, and hands out values of sequences, for so long after it has
 /// asked for a read barrier.
 pub const READ_LEASE: Duration = Duration::from_millis(400);

@@ -29,11 +29,14 @@ pub enum Release {
     /// slots, exclusive updates, keys that say that they are new, and the key of a mere ROW
     /// EXCLUSIVE lock.
     V0_5 = 25,
+    /// Added the certifier's summary, checkpoints beside large transactions, the end of one for
+    /// lack of room, and comparisons of rows in pieces.
+    V0_6 = 26,
 }
 
 impl Release {
     /// The release of this build.
-    pub const CURRENT: Release = Release::V0_5;
+    pub const CURRENT: Release = Release::V0_6;
 
     /// The number by which members announce and store it.
     #[must_use]
@@ -45,7 +48,7 @@ impl Release {
     #[must_use]
     pub fn of(level: impl Into<u32>) -> Release {
         let level = level.into();
-        let newest_first = [Self::V0_5, Self::V0_4, Self::V0_3, Self::V0_2];
+        let newest_first = [Self::V0_6, Self::V0_5, Self::V0_4, Self::V0_3, Self::V0_2];
         let is_known = |release: &Release| u32::from(release.level()) <= level;
         newest_first
             .into_iter()

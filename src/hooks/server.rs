@@ -132,6 +132,16 @@ unsafe extern "C" fn pgr_assign_gcs(value: *const c_char, _extra: *mut c_void) {
 }
 
 #[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_check_log_keep_size(
+    value: *mut std::ffi::c_int,
+    _extra: *mut *mut c_void,
+    _source: u32,
+) -> bool {
+    // SAFETY: PostgreSQL's settings code passes the new value.
+    boundary_nofail(|| guc::check_log_keep_size(unsafe { *value }))
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_check_gid(
     value: *mut *mut c_char,
     _extra: *mut *mut c_void,

@@ -33,6 +33,20 @@ unsafe extern "C" fn pg_stat_get_replication_open_transactions(
 }
 
 #[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_log(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::log(call) })
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_comparisons(
+    call: sys::FunctionCallInfo,
+) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::comparisons(call) })
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pg_stat_get_replication_conflicts(call: sys::FunctionCallInfo) -> sys::Datum {
     // SAFETY: PostgreSQL passes the call.
     boundary(|| unsafe { stat::conflicts(call) })

@@ -28,7 +28,8 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     }
     shmem::group().recovered_gid.store(gid.0, Ordering::Relaxed);
     with_ranges(Ranges::clear);
-    crate::pg::group_locks::with_table(|table| table.head.stocks.clear());
+    crate::pg::group_locks::with_table(|table| table.stocks.clear());
+    shmem::reports().lacking_gid.store(0, Ordering::SeqCst);
     shmem::lock_state().forget_group();
     shmem::order().replaced_gid.store(0, Ordering::SeqCst);
     shmem::reports().login_gid.store(0, Ordering::SeqCst);
@@ -74,6 +75,7 @@ pub(super) fn forget_failures() -> std::io::Result<()> {
     let data_dir = Path::new(shmem::DATA_DIR);
     diverged::remove(data_dir)?;
     crashes::forget(data_dir)?;
+    pgr_core::datadir::comparisons::forget(data_dir)?;
     resync_files::withdraw(data_dir)?;
     resync_files::forget_inherited(data_dir)?;
     resync_files::settle(data_dir)

@@ -17,11 +17,12 @@ use super::{collations, index_builder, site};
 use crate::pg::guard::PgError;
 use crate::pg::{backend, elog, guc, shmem, sys, two_phase};
 use crate::process::wait::{self, Topic};
-use crate::process::{disks, lag_bound};
+use crate::process::{disks, lag_bound, log_dir};
 use bytes::Bytes;
 use effects::tell;
 use pgr_core::coordinator;
 use pgr_core::coordinator::resync::ResyncStep;
+use pgr_core::coordinator::retention::Space;
 use pgr_core::coordinator::vitals::Vitals;
 use pgr_core::datadir::group_file::DIR;
 use pgr_core::datadir::replayed;
@@ -44,7 +45,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The server as the event loop sees it. Each incarnation of the member has its own.
@@ -146,7 +147,19 @@ impl PgHost {
         out.push_back(self.positions.report().into());
     }
 
-    fn condition(&self, flushes: Flushes) -> Condition {
+    /// `None` until the disk has been looked at.
+    fn space(&self) -> Option<Space> {
+        let known = |stored: &AtomicU64| stored.load(Ordering::Relaxed).checked_sub(1);
+        let disks = &shmem::reports().disks;
+        let free = known(&disks.log_free)?;
+        Some(Space {
+            keep_size: guc::log_keep_bytes(),
+            free: if log_dir::seems_full() { 0 } else { free },
+            data: known(&disks.data_bytes).filter(|_| self.has_data),
+        })
+    }
+
+    fn condition(&self, flushes: Flushes, copy: Option<Gid>) -> Condition {
         Condition {
             vitals: Vitals {
                 clock: Some(backend::now()),
@@ -156,6 +169,7 @@ impl PgHost {
                 flush: flushes.mean,
                 collations: self.collations,
                 max_prepared: self.has_data.then(two_phase::limit),
+                copy,
                 ..Vitals::default()
             },
             flushed: self.positions.flushed(),
@@ -163,6 +177,7 @@ impl PgHost {
             lag_bound: lag_bound::bound(),
             join_timeout: guc::join_timeout(),
             idle_log_bytes: guc::idle_transaction_log_bytes(),
+            space: self.space(),
             drains: guc::drains(),
             leaves_homes: !guc::enable_home_moves(),
         }
@@ -305,8 +320,9 @@ impl Host for PgHost {
         shmem::group().features.fetch_max(level, Ordering::Relaxed);
         let counters = &shmem::sessions().counters;
         counters.replays.store(stats.replays, Ordering::Relaxed);
+        let copy = self.transfers.hold_log(&stats.members);
         News {
-            condition: self.condition(flushes),
+            condition: self.condition(flushes, copy),
             commit_delay: guc::commit_delay(),
             trust: self.new_trust(),
             needs: self.surveys.news(),

@@ -1,10 +1,11 @@
 //! Finds members whose rows differ from those of the others.
 //!
 //! Every `replication_check_interval`, the member that leads asks all members for a digest of each
-//! table, one after the other. A question and its answers are changesets that helpers apply on
-//! every member (`apply/row_check.rs`). Each member reads the table as of the question's GID, in a
-//! process of its own, which ends when no questions come and none are announced. A table that some
-//! member could not read is asked for again after the others. It never counts as equal.
+//! table, or of each piece of a large one. A question and its answers are changesets that helpers
+//! apply on every member (`apply/row_check.rs`). Each member reads the rows as of the question's
+//! GID, in a process of its own, which ends when no questions come and none are announced. Rows
+//! that some member could not read are asked for again after the others. They never count as equal.
+//! Every member stores the last question, so a new leader goes on from there.
 //!
 //! More often, the members compare what they have added to the hashes of their tables
 //! (`shmem/row_hashes.rs`). This shows at once that a transaction has met other rows on some
@@ -13,45 +14,42 @@
 //! A member that a majority contradicts takes no part any more, and says so again after a restart.
 //! What a majority can't decide is only reported.
 
+mod digest;
+mod pass;
+
 use crate::capture::message::CHECKS;
 use crate::pg::background::Background;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
-use crate::pg::{elog, guc, heap, latch, locks, query, rebuild, shmem, sys, transaction};
+use crate::pg::{backend, elog, guc, heap, latch, locks, query, rebuild, shmem, sys, transaction};
 use crate::process::wait::{LOOK_INTERVAL, RequiredState, Topic, Wait};
 use crate::process::{channel, databases, membership};
 use crate::worker::detached::{self, Sent};
 use crate::worker::errors;
+use digest::Read;
+use pass::Pass;
 use pgr_core::changeset::header::FLAG_SCHEMA;
-use pgr_core::coordinator::row_check::{Content, DAMAGED, Finding, UNKNOWN, judge};
+use pgr_core::coordinator::row_check::{Content, DAMAGED, Finding, Piece, UNKNOWN, judge};
+use pgr_core::datadir::comparisons::{Compared, Progress, Results};
 use pgr_core::datadir::diverged;
 use pgr_core::group_state::MemberRole;
-use pgr_core::ids::{Gid, MemberId, Oid};
+use pgr_core::ids::{Gid, MemberId};
 use pgr_core::mode::Release;
-use pgr_core::row::text::{self, Columns};
+use pgr_core::row::text;
 use pgr_core::shmem::answers::Subject;
 use pgr_core::shmem::imsg::message::ToCoordinator;
 use pgr_core::shmem::members::MemberRow;
 use pgr_core::shmem::ranges::Ranges;
 use pgr_core::shmem::row_check::Question;
-use pgr_core::shmem::row_hashes::{GROUPS, Sums};
-use std::collections::VecDeque;
+use pgr_core::shmem::row_hashes::{ALL_GROUPS, Sums};
+use std::collections::BTreeSet;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// How long the other members have to start their processes.
-const START_PAUSE: Duration = Duration::from_secs(1);
 /// After so much time without a question or its announcement, a process ends.
 const IDLE: Duration = Duration::from_secs(60);
-/// After so much time, the member that leads announces again that questions follow.
-const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(20);
-/// How often a pass asks for a table that members can't compare.
-const ROUNDS: u32 = 3;
-/// After a table, its reader rests for this many times as long. So comparisons take 3 % of a
-/// processor.
-const REST: u32 = 33;
 /// The hashes of changed rows are compared this many times as often as all rows are read, but not
 /// more than once a second.
 const CHANGES_PER_PASS: u32 = 1440;
@@ -71,11 +69,60 @@ fn leads() -> bool {
     shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1
 }
 
+fn data_dir() -> &'static Path {
+    Path::new(shmem::DATA_DIR)
+}
+
+/// Stores a question of this database, or the end of its pass. Returns whether that has worked.
+pub fn note_progress(gid: Gid, piece: Option<Piece>) -> bool {
+    let before = Progress::read(data_dir());
+    let begins_all = |before: &Progress| {
+        before.asked.is_none() && piece.as_ref().is_some_and(|p| p.groups == ALL_GROUPS)
+    };
+    let all_since = before.filter(|before| !begins_all(before));
+    let progress = Progress {
+        all_since: all_since.map_or_else(backend::now, |before| before.all_since),
+        gid,
+        asked: piece.map(|piece| (membership::number(), piece)),
+    };
+    is_stored(progress.write(data_dir()))
+}
+
+fn is_stored(result: std::io::Result<()>) -> bool {
+    if let Err(error) = &result {
+        let message = format!("could not store how far rows are compared: {error}");
+        elog::log(sys::LOG, &message);
+    }
+    result.is_ok()
+}
+
+/// The results for the tables of this process's database.
+#[must_use]
+pub fn results() -> Results {
+    Results::of(data_dir(), membership::number())
+}
+
+/// Forgets the results of the database with this number, which is dropped.
+pub fn forget_database(number: u32) {
+    is_stored(Results::of(data_dir(), number).forget());
+}
+
+/// Keeps the file of the results short.
+fn prune_results() -> Result<()> {
+    transaction::begin()?;
+    let list = "SELECT string_agg(oid::text, ' ') FROM pg_class WHERE relkind IN ('r', 'm')";
+    let list = query::first(list)?.unwrap_or_default();
+    transaction::commit()?;
+    let tables: BTreeSet<u32> = list.split(' ').filter_map(|oid| oid.parse().ok()).collect();
+    is_stored(results().prune(|table| tables.contains(&table)));
+    Ok(())
+}
+
 /// Starts the process on the member that leads, at each interval.
 #[derive(Debug, Default)]
 pub(super) struct Timer {
-    /// Since the last time that all rows were to be read.
-    rows: Option<Instant>,
+    /// The last time that all rows were to be read, as a `TimestampTz`. It outlasts the leader.
+    rows: Option<i64>,
     /// Since the last time that changes were to be compared.
     changes: Option<Instant>,
 }
@@ -87,21 +134,36 @@ impl Timer {
             *self = Timer::default();
             return;
         };
-        let is_due = |since: &mut Option<Instant>, interval| {
-            let is_due = since.get_or_insert_with(Instant::now).elapsed() >= interval;
-            since.take_if(|_| is_due).is_some()
-        };
+        let now = backend::now();
+        let rows = self.rows.get_or_insert_with(|| all_since(now));
+        let all = now.abs_diff(*rows) >= interval.as_micros() as u64;
+        *rows = if all { now } else { *rows };
         let often = (interval / CHANGES_PER_PASS).max(Duration::from_secs(1));
-        let all = is_due(&mut self.rows, interval);
+        let is_due = self.changes.get_or_insert_with(Instant::now).elapsed() >= often;
+        self.changes.take_if(|_| is_due);
         if all {
             shmem::order().row_hashes.want_all();
         }
         let hashes = &shmem::order().row_hashes;
-        let has_work = || hashes.has_changes() || hashes.has_unread();
-        if all || is_due(&mut self.changes, often) && has_work() {
+        let has_work =
+            || hashes.has_changes() || hashes.has_unread() || pass::unfinished().is_some();
+        if all || is_due && has_work() {
             start_if_absent();
         }
     }
+}
+
+/// When the last pass over all tables began. The time before the first one counts from `now`.
+fn all_since(now: i64) -> i64 {
+    let progress = Progress::read(data_dir()).unwrap_or_else(|| {
+        let first = Progress {
+            all_since: now,
+            ..Progress::default()
+        };
+        is_stored(first.write(data_dir()));
+        first
+    });
+    progress.all_since
 }
 
 /// Starts the process of this server, unless it runs.
@@ -158,13 +220,14 @@ pub fn main() -> Result<()> {
     if leads() && checks.groups.load(Ordering::SeqCst) == 0
         || !databases::is_usable(checks.database.load(Ordering::SeqCst))
     {
-        checks
-            .database
-            .store(numbers().min().unwrap_or_default(), Ordering::SeqCst);
+        let unfinished = pass::unfinished().map(|(database, _)| database);
+        let unfinished = unfinished.filter(|database| databases::is_usable(*database));
+        let first = unfinished.or_else(|| numbers().min());
+        (checks.database).store(first.unwrap_or_default(), Ordering::SeqCst);
     }
     rebuild::connect(databases::oid(checks.database.load(Ordering::SeqCst)))?;
     for (name, value) in text::SETTINGS.into_iter().chain(SCAN_SETTINGS) {
-        crate::pg::backend::fix_setting(name, value)?;
+        backend::fix_setting(name, value)?;
     }
     channel::attach(false);
     transaction::before_exit(ended)?;
@@ -177,11 +240,16 @@ pub fn main() -> Result<()> {
         memory: &memory,
         own: None,
         heard: Instant::now(),
+        has_pruned: false,
     };
     let (mut pass, mut announced) = (None, Instant::now());
     if leads() {
         pass = Pass::begin()?;
         if pass.is_none() {
+            // Its database is gone.
+            if pass::unfinished().is_some() {
+                say(Content::End)?;
+            }
             return say(Content::AskChanges);
         }
     }
@@ -194,7 +262,12 @@ pub fn main() -> Result<()> {
             return Ok(());
         }
         if let Some((gid, relation)) = shmem::chores().checks.question.asked() {
-            checker.read(gid, Oid(relation))?;
+            let stored = Progress::read(data_dir()).filter(|progress| progress.gid == gid);
+            let piece = stored.and_then(|progress| progress.asked);
+            checker.read(
+                gid,
+                piece.map_or(Piece::whole(0, relation), |(_, piece)| piece),
+            )?;
         }
         if checks.is_announced.swap(0, Ordering::SeqCst) == 1 {
             announced = Instant::now();
@@ -210,10 +283,7 @@ pub fn main() -> Result<()> {
             return Ok(());
         }
         // Helpers wake this process for a question or an answer.
-        let next = pass
-            .as_ref()
-            .filter(|pass| pass.asked.is_none())
-            .map(|pass| pass.next.saturating_duration_since(Instant::now()));
+        let next = pass.as_ref().and_then(Pass::pause);
         if is_due_here() && checks.question.asked().is_none() {
             wait.rest(next.unwrap_or(LOOK_INTERVAL).min(LOOK_INTERVAL))?;
         }
@@ -221,12 +291,11 @@ pub fn main() -> Result<()> {
     Ok(())
 }
 
-/// A table that this member has read.
+/// A piece that this member has read.
 struct Own {
     gid: Gid,
-    /// Name of the table, for messages.
-    name: String,
-    digest: u64,
+    piece: Piece,
+    read: Read,
     /// How long it took.
     took: Duration,
     since: Instant,
@@ -235,39 +304,40 @@ struct Own {
 
 struct Checker<'m> {
     memory: &'m heap::Context,
-    /// The last table.
+    /// The last piece.
     own: Option<Own>,
     /// When the last question came.
     heard: Instant,
+    has_pruned: bool,
 }
-
-/// A table's digest, and its name.
-type Read = (String, u64);
 
 impl Checker<'_> {
     /// Answers a question, if the helper still waits for the snapshot.
-    fn read(&mut self, gid: Gid, relation: Oid) -> Result<()> {
+    fn read(&mut self, gid: Gid, piece: Piece) -> Result<()> {
         let since = Instant::now();
         self.heard = since;
-        let (name, digest) = match self.memory.within(|| digest(gid, relation)) {
+        let read = match self.memory.within(|| read_as_of(gid, &piece)) {
             Ok(read) => read,
             Err(error) => {
                 let code = error.sqlstate();
-                let name = format!("with OID {relation}");
-                let text = format!("could not read table {name} to compare its rows: {error}");
+                let relation = piece.relation;
+                let text = format!(
+                    "could not read table with OID {relation} to compare its rows: {error}"
+                );
                 // The end of the transaction frees the error.
                 let is_damaged = matches!(code.as_str(), "XX001" | "XX002" | "58P01");
                 let level = if is_damaged { sys::WARNING } else { sys::LOG };
                 elog::log(level, &text);
                 self.memory.within(transaction::abort)?;
-                (name, if is_damaged { DAMAGED } else { UNKNOWN })
+                Read::without_rows(&piece, if is_damaged { DAMAGED } else { UNKNOWN })
             }
         };
         self.heard = Instant::now();
+        let digest = read.digest;
         self.own = Some(Own {
             gid,
-            name,
-            digest,
+            piece,
+            read,
             took: since.elapsed(),
             since: self.heard,
             is_judged: false,
@@ -290,8 +360,8 @@ impl Checker<'_> {
         let digests: Vec<_> = answers
             .map(|answer| (answer.member, answer.value[0]))
             .collect();
-        let finding = judge(own.digest, &digests, &voters);
-        let (name, gid) = (&own.name, own.gid);
+        let finding = judge(own.read.digest, &digests, &voters);
+        let (name, gid) = (&own.read.name, own.gid);
         match &finding {
             Finding::Open if own.since.elapsed() < TIMEOUT + own.took * 10 => return Ok(None),
             Finding::Open | Finding::Equal | Finding::Unknown => {}
@@ -314,14 +384,24 @@ impl Checker<'_> {
             ),
         }
         own.is_judged = true;
+        let is_equal = match finding {
+            Finding::Equal if own.read.last_key.is_none() => true,
+            Finding::Equal | Finding::Open | Finding::Unknown => return Ok(Some(finding)),
+            Finding::Wrong | Finding::Others(_) | Finding::Undecided => false,
+        };
+        let time = backend::now();
+        is_stored(results().add(own.piece.relation, Compared { time, is_equal }));
+        if !std::mem::replace(&mut self.has_pruned, true) {
+            self.memory.within(prune_results)?;
+        }
         Ok(Some(finding))
     }
 }
 
 /// Ends this server's part in the group, for its rows are wrong.
 fn give_up(own: &Own) -> Result<()> {
-    let (name, gid) = (&own.name, own.gid);
-    let what = if own.digest == DAMAGED {
+    let (name, gid) = (&own.read.name, own.gid);
+    let what = if own.read.digest == DAMAGED {
         "can't be read"
     } else {
         "differ from those of the other members"
@@ -329,7 +409,7 @@ fn give_up(own: &Own) -> Result<()> {
     let reason = format!(
         "the rows of table {name} {what}, as of GID {gid}: it needs a new copy of the data"
     );
-    diverged::write(Path::new(shmem::DATA_DIR), &reason).map_err(|e| {
+    diverged::write(data_dir(), &reason).map_err(|e| {
         PgError::new(
             "58030",
             format!("could not write why this server leaves its group: {e}"),
@@ -376,8 +456,8 @@ pub fn send(content: Content) -> Result<Sent> {
 
 /// Sends all members a message that they can do without. A failure is only logged.
 fn say(content: Content) -> Result<()> {
+    let text = content.encode();
     if let Err(error) = send(content) {
-        let text = content.encode();
         let message = format!("could not tell the group \"{text}\": {error}");
         elog::log(sys::DEBUG1, &message);
     }
@@ -393,176 +473,16 @@ pub fn release(question: &Question, gid: Gid) -> bool {
     in_time
 }
 
-/// Reads a table as of this GID. The order of commits stands still until the question is closed.
-fn digest(gid: Gid, relation: Oid) -> Result<Read> {
+/// Reads a piece as of this GID. The order of commits stands still until the question is closed.
+fn read_as_of(gid: Gid, piece: &Piece) -> Result<Read> {
     transaction::begin()?;
     // A rewrite that is committed later would hide the rows.
-    let is_free = locks::take_if_free(relation.0, sys::AccessShareLock as i32)?;
+    let is_free = locks::take_if_free(piece.relation, sys::AccessShareLock as i32)?;
     let in_time = release(&shmem::chores().checks.question, gid);
-    if !is_free || !in_time {
-        transaction::commit()?;
-        return Ok((format!("with OID {relation}"), UNKNOWN));
-    }
-    let unreadable = || guard::internal(format!("table {relation} has no digest"));
-    let name = query::first(&format!(
-        "SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-         WHERE c.oid = {relation}"
-    ))?
-    .ok_or_else(unreadable)?;
-    let mut query = |sql: &str| query::first(sql).map(Option::unwrap_or_default);
-    let Columns { list, has_oids } = text::columns(relation.0, &mut query)?;
-    // Earlier releases print such values by name, so their digests would contradict this one.
-    if has_oids && !shmem::group().all_run(Release::V0_3) {
-        transaction::commit()?;
-        return Ok((name, UNKNOWN));
-    }
-    let sql = format!(
-        "SELECT hashtextextended(concat_ws(' ', count(*), sum(hashtextextended(ROW({list})::text COLLATE \"C\", 0))) COLLATE \"C\", 0)
-         FROM ONLY {name} t"
-    );
-    let digest = query::first_of(&sql, Some(relation.0))?;
-    let digest: i64 = digest.and_then(|d| d.parse().ok()).ok_or_else(unreadable)?;
+    let read = match is_free && in_time {
+        true => digest::read(piece)?,
+        false => Read::without_rows(piece, UNKNOWN),
+    };
     transaction::commit()?;
-    // The other two values have a meaning.
-    Ok((name, digest.cast_unsigned().clamp(1, DAMAGED - 1)))
-}
-
-/// The questions of the member that leads.
-struct Pass {
-    /// Groups of the tables to read, one bit for each.
-    groups: u32,
-    /// The last table.
-    last: u32,
-    /// When the group was asked for it, until the answers are judged.
-    asked: Option<Instant>,
-    next: Instant,
-    /// When the other members were last told that questions follow.
-    announced: Instant,
-    /// The first round asks for all tables, and each later one for those that were left unknown.
-    round: u32,
-    /// The tables that a later round has still to ask for.
-    again: VecDeque<u32>,
-    /// The tables that this round could not compare.
-    unknown: VecDeque<u32>,
-    equal: usize,
-    others: usize,
-}
-
-impl Pass {
-    /// Returns `None` if there is no table to read.
-    fn begin() -> Result<Option<Pass>> {
-        let groups = match shmem::chores().checks.groups.swap(0, Ordering::SeqCst) {
-            0 => shmem::order().row_hashes.take_unread(),
-            of_last_database => of_last_database,
-        };
-        if groups == 0 {
-            return Ok(None);
-        }
-        say(Content::Begin)?;
-        Ok(Some(Pass {
-            groups,
-            last: 0,
-            asked: None,
-            next: Instant::now() + START_PAUSE,
-            announced: Instant::now(),
-            round: 1,
-            again: VecDeque::new(),
-            unknown: VecDeque::new(),
-            equal: 0,
-            others: 0,
-        }))
-    }
-
-    /// Keeps the processes of other members alive, and gives those that have ended time to start.
-    fn announce(&mut self) -> Result<()> {
-        self.announced = Instant::now();
-        self.next = self.next.max(self.announced + START_PAUSE);
-        say(Content::Begin)
-    }
-
-    /// The next table of this round.
-    fn next_table(&mut self) -> Result<Option<u32>> {
-        let first = |condition: String| -> Result<Option<u32>> {
-            transaction::begin()?;
-            let first = query::first(&format!(
-                "SELECT min(oid) FROM pg_class WHERE {condition} AND (oid >= 16384 OR oid = 'pg_largeobject'::regclass)
-                 AND relkind IN ('r', 'm') AND relpersistence = 'p' AND relispopulated
-                 AND {} >> (oid::int8 % {GROUPS})::int4 & 1 = 1",
-                self.groups
-            ))?;
-            transaction::commit()?;
-            Ok(first.and_then(|oid| oid.parse().ok()))
-        };
-        if self.round == 1 {
-            return first(format!("oid > {}", self.last));
-        }
-        // A table may have been dropped meanwhile.
-        while let Some(table) = self.again.pop_front() {
-            if first(format!("oid = {table}"))?.is_some() {
-                return Ok(Some(table));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Asks for the next table when it is time. Returns false if there is none.
-    fn go_on(&mut self, checker: &Checker<'_>, finding: Option<Finding>) -> Result<bool> {
-        // A question may get lost with the majority.
-        let is_lost = |asked: &mut Instant| checker.heard < *asked && asked.elapsed() > IDLE;
-        if let Some(finding) = finding {
-            self.asked = None;
-            match finding {
-                Finding::Equal => self.equal += 1,
-                Finding::Open | Finding::Unknown => self.unknown.push_back(self.last),
-                Finding::Wrong | Finding::Others(_) | Finding::Undecided => self.others += 1,
-            }
-            let took = checker.own.as_ref().map_or(Duration::ZERO, |own| own.took);
-            self.next = self.next.max(Instant::now() + took * REST);
-        } else if self.asked.take_if(is_lost).is_some() {
-            self.unknown.push_back(self.last);
-        }
-        if self.announced.elapsed() > ANNOUNCE_INTERVAL {
-            self.announce()?;
-        }
-        if self.asked.is_some() || Instant::now() < self.next {
-            return Ok(leads());
-        }
-        let Some(next) = checker.memory.within(|| self.next_table())? else {
-            let unknown = self.unknown.len();
-            if unknown > 0 && self.round < ROUNDS {
-                let text =
-                    format!("members could not compare {unknown} of their tables, and try again");
-                elog::log(sys::LOG, &text);
-                self.round += 1;
-                self.again = std::mem::take(&mut self.unknown);
-                return self.announce().map(|()| leads());
-            }
-            let (equal, others) = (self.equal, self.others + unknown);
-            elog::log(
-                sys::LOG,
-                &format!(
-                    "members have compared their tables: {equal} are equal, {others} differ or could not be compared"
-                ),
-            );
-            let later = numbers().filter(|number| *number > membership::number());
-            return Ok(later
-                .min()
-                .inspect(|next| {
-                    shmem::chores()
-                        .checks
-                        .groups
-                        .store(self.groups, Ordering::SeqCst);
-                    shmem::chores()
-                        .checks
-                        .database
-                        .store(*next, Ordering::SeqCst);
-                })
-                .is_some());
-        };
-        (self.last, self.asked) = (next, Some(Instant::now()));
-        say(Content::Ask {
-            relation: Oid(next),
-        })?;
-        Ok(leads())
-    }
+    Ok(read)
 }

@@ -101,7 +101,8 @@ pub(super) fn site_of(options: &Options, trust: Trust) -> std::result::Result<Si
         } else {
             collations::stored()
         },
-        log_keep_bytes: guc::log_keep_bytes(),
+        // Nothing is cut before the disk has been looked at.
+        log_keep_bytes: guc::log_keep_bytes().unwrap_or(u64::MAX),
         helpers: guc::helpers(),
         pool: guc::max_helpers(),
         backend: Choice::from_env(),

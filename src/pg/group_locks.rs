@@ -243,8 +243,8 @@ pub fn transaction_of(slot: u32) -> u32 {
     unsafe { sys::pgr_shim_transaction_of(slot.cast_signed()) }
 }
 
-/// Since when the process in a slot waits in the lock manager, and the PIDs in its way. It leaves
-/// garbage in the current memory context.
+/// Since when the process in a slot waits in the lock manager, and the PIDs in its way. Of a
+/// long queue, it names only those that a search for deadlocks needs.
 pub fn blocking_pids(slot: u32) -> Result<(u64, Vec<i32>)> {
     let (mut since, mut pids, mut n) = (0, std::ptr::NonNull::dangling().as_ptr(), 0);
     // SAFETY: as in `transaction_of`; writes to live locals.

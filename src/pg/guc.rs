@@ -111,12 +111,32 @@ pub fn pool_bytes() -> usize {
     blocks as usize * sys::BLCKSZ as usize
 }
 
-/// `replication_log_keep_size` in bytes.
+/// Whether `megabytes` is valid for `replication_log_keep_size`. If not, the user is told why.
 #[must_use]
-pub fn log_keep_bytes() -> u64 {
+pub fn check_log_keep_size(megabytes: i32) -> bool {
+    let is_valid = !(0..64).contains(&megabytes);
+    if !is_valid {
+        let detail = c"It must be -1, or at least 64MB.";
+        // SAFETY: a C string; called in a check hook.
+        unsafe { sys::pgr_shim_guc_refuse(detail.as_ptr(), std::ptr::null()) };
+    }
+    is_valid
+}
+
+/// `replication_log_keep_size` in bytes; `None` if it follows the data and the disk.
+#[must_use]
+pub fn log_keep_bytes() -> Option<u64> {
     // SAFETY: as in `gcs`.
     let megabytes = unsafe { sys::replication_log_keep_size };
-    u64::from(megabytes.cast_unsigned()) << 20
+    u64::try_from(megabytes).ok().map(|mb| mb << 20)
+}
+
+/// `replication_copy_max_rate` in bytes a second; `None` for no limit.
+#[must_use]
+pub fn copy_max_rate() -> Option<u64> {
+    // SAFETY: as in `gcs`.
+    let kilobytes = unsafe { sys::replication_copy_max_rate };
+    (kilobytes > 0).then(|| u64::from(kilobytes.cast_unsigned()) << 10)
 }
 
 /// `replication_secret_in_backups`.

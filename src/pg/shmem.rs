@@ -24,6 +24,8 @@ pub struct Server {
     /// About how many bytes each copy has that this server gives; 0 while that is unknown. Reset by
     /// the coordinator before it starts the copy's process, which then writes it.
     pub copy_sizes: [AtomicU64; COPIES_MAX],
+    /// For each of these copies, a GID that it has, plus 1; 0 while its files are still being read.
+    pub copy_gids: [AtomicU64; COPIES_MAX],
     /// PID of the backend that runs START or STOP REPLICATION; 0 for none. Claimed by
     /// compare-and-swap. Released by its owner, or by a process that finds the owner gone.
     pub command_pid: AtomicU32,

@@ -2,6 +2,7 @@
 
 use crate::pg::{guc, shmem};
 use pgr_core::group_state::GroupState;
+use pgr_core::ids::Gid;
 use pgr_core::shmem::clock;
 use std::io;
 use std::sync::atomic::Ordering;
@@ -40,11 +41,33 @@ pub fn shown_state() -> GroupState {
     }
 }
 
+/// Records that a helper has failed with an SQLSTATE of class 53, and is going to try again. Called
+/// by the coordinator.
+pub fn note_lack(gid: Gid, sqlstate: &str) {
+    let cause = match sqlstate {
+        "53100" => "a disk of this server is full",
+        "53200" => "memory is lacking, or \"max_locks_per_transaction\" is too low",
+        _ => "a resource is lacking",
+    };
+    let reports = shmem::reports();
+    reports.lack.set(&format!(
+        "GID {gid} can't be applied, because {cause} (SQLSTATE {sqlstate}, see this server's log)"
+    ));
+    reports.lacking_gid.store(gid.0, Ordering::SeqCst);
+}
+
+/// What helpers lack to go on, if anything.
+#[must_use]
+pub fn lack() -> Option<String> {
+    let gid = Gid(shmem::reports().lacking_gid.load(Ordering::SeqCst));
+    (gid > shmem::order().shown()).then(|| shmem::reports().lack.get())
+}
+
 /// What is wrong with a member that is stalled.
 #[must_use]
 pub fn problem() -> String {
     match shmem::reports().disks.errno.load(Ordering::Relaxed) {
-        0 => "a disk of this server is full or stands still".into(),
+        0 => lack().unwrap_or_else(|| "a disk of this server is full or stands still".into()),
         errno => {
             let error = io::Error::from_raw_os_error(errno.cast_signed());
             format!("a disk of this server takes no writes: {error}")

@@ -48,7 +48,7 @@ pub fn update() -> Result<()> {
     if !shmem::group().is_open() {
         return Err(errors::closed());
     }
-    if !shmem::group().all_run(Release::CURRENT) {
+    if !shmem::group().all_run(Release::V0_5) {
         return Err(not_yet("update the replication group"));
     }
     replicate_all(&c_string(shmem::group().group_name.get().as_bytes())?, None)?;

@@ -2,7 +2,7 @@
 //! included.
 
 use super::{errors, outgoing};
-use crate::capture::transaction::{self as captured, ChainBuilder};
+use crate::capture::transaction::{self as captured, ChangesetBuilder};
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, shmem, sys};
@@ -18,7 +18,6 @@ use pgr_core::ids::{Gid, Oid};
 use pgr_core::locks::directory::Claim;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use pgr_core::shmem::ranges::Ranges;
-use pgr_core::shmem::{ChainWriter, Class};
 use std::ffi::CStr;
 use std::time::Instant;
 
@@ -78,7 +77,7 @@ impl Sent {
 pub fn send(
     flags: u16,
     ticket: u64,
-    add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
+    add: impl FnOnce(&mut ChangesetBuilder, &Header) -> std::result::Result<(), Full>,
 ) -> Result<Sent> {
     send_claimed(outgoing::header(flags, 0), ticket, None, add)
 }
@@ -128,14 +127,13 @@ fn send_claimed(
     mut header: Header,
     ticket: u64,
     claim: Option<Claim>,
-    add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
+    add: impl FnOnce(&mut ChangesetBuilder, &Header) -> std::result::Result<(), Full>,
 ) -> Result<Sent> {
     if !shmem::group().is_online() || !channel::has_coordinator() {
         return Err(errors::closed());
     }
     header.flags |= FLAG_DETACHED;
-    let sink = || ChainWriter::new(shmem::shared().pool(), Class::Local, shmem::my_slot());
-    let mut builder = ChainBuilder::new(sink(), sink());
+    let mut builder = ChangesetBuilder::new(Vec::new(), Vec::new());
     add(&mut builder, &header).map_err(|Full| captured::no_memory(builder.total_bytes()))?;
     let incarnation = header.incarnation.0;
     let changeset = outgoing::finish(builder, header)?;

@@ -3,12 +3,14 @@
 use crate::capture::relation::described;
 use crate::pg::guard::PgError;
 use crate::pg::{shmem, transaction};
+use crate::process::channel;
 use crate::process::disks;
 use pgr_core::certifier::pins::Refusal;
 use pgr_core::changeset::entry::ReplOrigin;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::shmem::imsg::message::ToWorker;
+use std::sync::atomic::Ordering;
 
 fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
     let what = if transaction::is_serializable() {
@@ -163,9 +165,17 @@ pub fn unavailable() -> PgError {
 
 /// The error if the group did not keep all fragments.
 pub fn fragments_lost() -> PgError {
-    PgError::new("40001", "could not serialize access: the group lost a part of the transaction")
-        .detail("The group did not keep what this large transaction had sent ahead of its commit.")
-        .hint("Retry it when no other large transaction has been open for long, and the member reaches a majority.")
+    if channel::slot().no_room_ticket.load(Ordering::SeqCst) == channel::ticket() {
+        return PgError::new("53100", "no room for a large transaction in the group log")
+            .detail("The disk of a member is nearly full, and this transaction has kept its log from getting shorter.")
+            .hint("Free disk space on that member, which pgr status shows, or split the transaction.");
+    }
+    PgError::new(
+        "40001",
+        "could not serialize access: the group lost a part of the transaction",
+    )
+    .detail("The group did not keep what this large transaction had sent ahead of its commit.")
+    .hint("Retry it when the member reaches a majority.")
 }
 
 /// The error that a message of the coordinator means for the changeset with this ticket, if any.

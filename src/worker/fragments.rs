@@ -6,14 +6,12 @@ use super::errors::{closed, fragments_lost};
 use super::outgoing;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
-use crate::process::wait::{Topic, Wait};
+use crate::process::wait::Wait;
 use crate::process::{channel, log_dir, membership};
 use pgr_core::changeset::encode::Taken;
 use pgr_core::changeset::fragment::{FRAGMENT_HEADER_BYTES, FragmentsOf, fragment_header};
-use pgr_core::changeset::sink::Sink;
 use pgr_core::limits::{FRAGMENTS_AHEAD, LOG_RESERVE_BYTES};
 use pgr_core::shmem::imsg::message::ToCoordinator;
-use pgr_core::shmem::{ChainWriter, Class};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
@@ -36,7 +34,7 @@ struct SentFragments {
 
 /// Entries that are sent as fragments, one by one. After an interrupt, sending can continue.
 struct Rest {
-    taken: Taken<ChainWriter<'static>>,
+    taken: Taken<Vec<u8>>,
     /// Number of sent fragments.
     sent: usize,
     /// Bytes of the next fragment, if the coordinator had no room for it.
@@ -75,7 +73,7 @@ pub fn are_left() -> bool {
 }
 
 /// Accepts entries for [`send`]. All earlier ones must have been sent.
-pub fn put(taken: Taken<ChainWriter<'static>>) {
+pub fn put(taken: Taken<Vec<u8>>) {
     let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
     with(|ahead| {
         let ahead = ahead.get_or_insert_with(|| SentFragments {
@@ -99,7 +97,7 @@ pub fn put(taken: Taken<ChainWriter<'static>>) {
 pub fn send() -> Result<()> {
     while are_left() {
         await_unordered(FRAGMENTS_AHEAD - 1)?;
-        send_next()?;
+        outgoing::room_wait().until(|| look().and_then(|()| send_next()))?;
     }
     look()
 }
@@ -116,7 +114,7 @@ pub fn try_send() -> bool {
                     .is_some_and(|a| a.unordered < 2 * FRAGMENTS_AHEAD)
             })
     };
-    while are_left() && may_send() && send_next().is_ok() {}
+    while are_left() && may_send() && send_next().is_ok_and(|is_sent| is_sent) {}
     !are_left()
 }
 
@@ -162,9 +160,10 @@ fn look() -> Result<()> {
     }
 }
 
-fn send_next() -> Result<()> {
-    let (shared, me) = (shmem::shared(), shmem::my_slot());
-    let pool = shared.pool();
+/// Returns false if the pool, or the queue to the coordinator, has no room now. The coordinator
+/// makes room before it sleeps.
+fn send_next() -> Result<bool> {
+    let pool = shmem::shared().pool();
     let (ticket, head, rest) = with(|ahead| {
         let ahead = ahead.as_mut()?;
         let rest = ahead.rest.as_mut()?;
@@ -180,29 +179,21 @@ fn send_next() -> Result<()> {
     if !fits_on_disk(log_dir::free_bytes(), bytes) {
         return Err(disk_full());
     }
-    let mut writer = ChainWriter::new(pool, Class::Local, me);
-    writer
-        .append(&fragment_header(head, &rest))
-        .and_then(|()| writer.append(&rest))
-        .map_err(|_| crate::capture::transaction::no_memory(bytes))?;
-    let fragment = pool.post(writer.finish());
     channel::slot()
         .database
         .store(membership::number(), Ordering::Relaxed);
-    if channel::request(ToCoordinator::Fragment { ticket, fragment }).is_err() {
-        // The queue to the coordinator is full. Keep the bytes for the next try, and wait for room.
-        // The coordinator empties the queue before it sleeps.
-        pool.free(fragment);
+    let request = |chain| {
+        let fragment = pool.post(chain);
+        let requested = channel::request(ToCoordinator::Fragment { ticket, fragment });
+        requested.inspect_err(|_| pool.free(fragment)).is_ok()
+    };
+    if !outgoing::chain_of(&[&fragment_header(head, &rest), &rest]).is_some_and(request) {
         with(|ahead| {
             if let Some(waiting) = ahead.as_mut().and_then(|a| a.rest.as_mut()) {
                 waiting.next = Some(rest);
             }
         });
-        let has_room = || look().map(|()| channel::slot().requests_up.room() > 0);
-        return Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY)
-            .woken_by(Topic::Room)
-            .until(has_room)
-            .map(drop);
+        return Ok(false);
     }
     outgoing::count_sent(bytes as u32);
     with(|ahead| {
@@ -213,7 +204,7 @@ fn send_next() -> Result<()> {
             (rest.sent < rest.taken.ends.len()).then_some(rest)
         });
     });
-    Ok(())
+    Ok(true)
 }
 
 /// Records that the changeset has its verdict.

@@ -3,12 +3,6 @@
 use super::fragments;
 use crate::capture::transaction::{self as captured, Pending};
 use crate::pg::guard::Result;
-use crate::pg::sys;
-use crate::process::wait::{Topic, Wait};
-use std::time::Duration;
-
-/// How long a transaction waits for memory before it fails.
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Makes room before anything more is captured. If the changes need too much memory, sends entries
 /// ahead and replaces keys by keys of whole relations.
@@ -24,9 +18,6 @@ pub fn make_room() -> Result<()> {
         send_ahead()?;
     } else if fragments::are_left() {
         fragments::send()?;
-    }
-    if captured::lacks_room() {
-        await_room()?;
     }
     Ok(())
 }
@@ -65,16 +56,6 @@ pub fn send_rest(pending: &mut Pending) -> Result<()> {
         fragments::send()?;
     }
     Ok(())
-}
-
-/// Waits up to `TIMEOUT` for shared memory. Memory of messages that the coordinator has not read
-/// yet will be free soon, but idle transactions may keep theirs indefinitely.
-fn await_room() -> Result<()> {
-    Wait::on(sys::WAIT_EVENT_REPLICATION_BUFFERS)
-        .woken_by(Topic::Room)
-        .at_most(TIMEOUT)
-        .until(|| Ok(!captured::lacks_room()))
-        .map(drop)
 }
 
 /// Sends the remaining fragments and completes the changeset. Returns the relations whose keys were

@@ -1,17 +1,18 @@
 //! What a process needs to send anything to its group: a group, a header, blocks and a timeout.
 
-use crate::capture::transaction::{self as captured, ChainBuilder};
+use super::errors;
+use crate::capture::transaction::{self as captured, ChangesetBuilder};
 use crate::pg::guard::Result;
 use crate::pg::{backend, guc, replorigin, shmem, sys, transaction};
 use crate::process::channel::set_phase;
 use crate::process::starting::{self, StartStage};
-use crate::process::wait::{RequiredState, Wait};
+use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::process::{disks, membership};
 use pgr_core::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
 use pgr_core::changeset::sink::Sink;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Incarnation, Oid};
-use pgr_core::limits::COMPRESSED_FROM_BYTES;
+use pgr_core::limits::{COMPRESSED_FROM_BYTES, POOL_BLOCK_BYTES};
 use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::{Chain, ChainWriter, Class, clock};
@@ -74,23 +75,46 @@ fn group_time() -> i64 {
     bounds.correct(own, before..=after)
 }
 
-/// Returns the changeset as one chain of blocks.
-pub fn finish(builder: ChainBuilder, header: Header) -> Result<Chain> {
+/// Returns the changeset as one chain of blocks. It may wait for room, and serves no interrupts.
+pub fn finish(builder: ChangesetBuilder, header: Header) -> Result<Chain> {
     let bytes = builder.total_bytes();
     if bytes > captured::largest() {
         return Err(captured::too_large(bytes));
     }
-    let pool = shmem::shared().pool();
-    let mut first = ChainWriter::new(pool, Class::Local, shmem::my_slot());
     let (head, keys, entries) = if compresses(builder.entries_bytes()) {
         builder.finish_compressed(header)
     } else {
         builder.finish(header)
     };
-    first
-        .append(&head)
-        .map_err(|_| captured::no_memory(bytes))?;
-    Ok(pool.concat(pool.concat(first.finish(), keys.finish()), entries.finish()))
+    let parts = [&head[..], &keys, &entries];
+    if let Some(chain) = chain_of(&parts) {
+        return Ok(chain);
+    }
+    let wait = room_wait().while_member(RequiredState::Online);
+    let found = wait.at_most(timeout()).find_quietly(|| chain_of(&parts));
+    found.ok_or_else(|| match shmem::group().is_online() {
+        true => errors::busy(),
+        false => errors::closed(),
+    })
+}
+
+/// Copies a message into the pool, or nothing of it if there is no room now.
+pub fn chain_of(parts: &[&[u8]]) -> Option<Chain> {
+    let pool = shmem::shared().pool();
+    let bytes: usize = parts.iter().map(|part| part.len()).sum();
+    // An attempt that can't work would keep blocks from others for a moment.
+    if bytes > pool.free_blocks(Class::Local) as usize * POOL_BLOCK_BYTES {
+        return None;
+    }
+    let mut writer = ChainWriter::new(pool, Class::Local, shmem::my_slot());
+    parts.iter().try_for_each(|part| writer.append(part)).ok()?;
+    Some(writer.finish())
+}
+
+/// The wait for room in the pool. It is short, because only messages on their way to the
+/// coordinator are there, and that copies them when room is scarce.
+pub fn room_wait() -> Wait {
+    Wait::on(sys::WAIT_EVENT_REPLICATION_BUFFERS).woken_by(Topic::Room)
 }
 
 /// Whether this session compresses entries of this size.

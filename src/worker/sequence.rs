@@ -156,7 +156,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
                 .flatten()
                 .inspect(|_| loans::count_use(table, space, true));
             let is_slow = own.is_none() && table.is_slow(space);
-            (own, table.head.stocks.last_set(), is_slow)
+            (own, table.stocks.last_set(), is_slow)
         });
         let answer = match own {
             Some(value) => Answer::Value { value },
@@ -408,12 +408,7 @@ pub fn certified(gid: Gid) {
     RESTARTED.with(|all| {
         for oid in &*all.borrow() {
             with_ranges(|ranges| ranges.forget(name(membership::number(), *oid), gid));
-            with_table(|table| {
-                table
-                    .head
-                    .stocks
-                    .set(Space(*oid, membership::number()), gid)
-            });
+            with_table(|table| table.stocks.set(Space(*oid, membership::number()), gid));
         }
     });
 }

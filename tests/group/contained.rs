@@ -87,6 +87,15 @@ fn a_lack_of_lock_memory_passes() {
         (attempts.iter().sum::<usize>() >= 3).then_some(())
     })
     .expect("helpers try");
+    let stalled = "SELECT count(*) FROM pg_stat_get_replication_group()
+        WHERE state = 'stalled' AND failure ~ 'be applied.*max_locks_per_transaction'";
+    let is_named = || {
+        taker
+            .query_one(stalled, &[])
+            .ok()
+            .filter(|row| row.get::<_, i64>(0) == 1)
+    };
+    wait_for(TIMEOUT, is_named).expect("the state names the lack");
     taker
         .batch_execute("SELECT pg_advisory_unlock_all()")
         .expect("unlock");

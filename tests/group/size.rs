@@ -1,4 +1,10 @@
-//! Applying needs no more than the origin needed, and leaves a member knowing as much.
+//! Large and busy databases. Here: applying needs no more than the origin needed, and leaves a
+//! member knowing as much.
+
+mod age;
+mod log;
+mod pieces;
+mod sessions;
 
 use local_group::group::query_one;
 use local_group::server::wait_for;

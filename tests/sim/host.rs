@@ -3,6 +3,7 @@
 
 use crate::check;
 use crate::lockers::{FIRST_WORKER, loans};
+use crate::model::GROUP;
 use crate::scenario::Plant;
 use crate::server::{Server, lane};
 use crate::session::{Phase, Session};
@@ -13,11 +14,12 @@ use pgr_core::gcs::egcs::Node;
 use pgr_core::gcs::egcs::disk::Disk;
 use pgr_core::gcs::egcs::log::Record;
 use pgr_core::gcs::egcs::members::JoinReply;
-use pgr_core::gcs::egcs::{recover, segment};
+use pgr_core::gcs::egcs::reader::DiskReader;
+use pgr_core::gcs::egcs::{recover, segment, wire};
 use pgr_core::gcs::side::Side;
-use pgr_core::gcs::{self, Gcs, Input, Output};
+use pgr_core::gcs::{self, Gcs, Input, NOT_IN_LOG, Output};
 use pgr_core::group_state::GroupState;
-use pgr_core::ids::Gid;
+use pgr_core::ids::{Gid, MessageId};
 use pgr_core::locks::frame::Frame;
 use pgr_core::replica::{self, Effect, Replica, Severity, Stop};
 use pgr_core::shmem::imsg::message::ToHelper;
@@ -139,12 +141,13 @@ impl Server {
                 }
                 ctx.sends.push((self.site, to, bytes));
             }
-            Effect::Read { seq, .. } => {
-                let payload = running
-                    .log
-                    .get(&seq)
-                    .cloned()
-                    .ok_or_else(|| "not there".to_string());
+            Effect::Read { seq, index, id } => {
+                let delivered = running.log.get(&seq).cloned();
+                let payload = delivered.or_else(|| {
+                    ctx.check.locks.count("fragment before a checkpoint");
+                    stored(&DiskReader::new(self.disk.clone(), GROUP, me), index, id)
+                });
+                let payload = payload.ok_or_else(|| format!("entry {index} {NOT_IN_LOG}"));
                 self.tell_coordinator(ctx, 999, Event::LogRead { seq, payload });
             }
             Effect::Answer(ticket, answer) => {
@@ -225,6 +228,7 @@ impl Server {
             Effect::MoveHelper { .. }
             | Effect::Findings(..)
             | Effect::AbortIdle(_)
+            | Effect::DroppedForRoom(_)
             | Effect::Swap(..)
             | Effect::Transfer(..)
             | Effect::Stalled(_)
@@ -484,5 +488,23 @@ impl Server {
 
 /// The data lacks what the others' logs do not have any more.
 fn is_outdated(reason: &str) -> bool {
-    reason.contains("needs a new copy") || reason.contains("lagged beyond")
+    ["needs a new copy", "lagged beyond", NOT_IN_LOG]
+        .iter()
+        .any(|words| reason.contains(words))
+}
+
+/// A message in the entry with this index, as the disk has it.
+fn stored(reader: &DiskReader<impl Disk>, index: u64, id: MessageId) -> Option<Bytes> {
+    let headers = reader.headers().ok()?;
+    let records = headers.iter().filter_map(|header| reader.scan(header).ok());
+    let entry = |record| match record {
+        Record::Entry(entry) if entry.index == index => Some(entry.data),
+        _ => None,
+    };
+    let batch = records
+        .flatten()
+        .filter_map(|found| entry(found.record))
+        .last()?;
+    let mut messages = wire::decode_batch(batch).ok()?.into_iter();
+    messages.find_map(|(other, payload)| (other == id).then_some(payload))
 }

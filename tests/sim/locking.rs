@@ -154,7 +154,7 @@ impl Server {
     pub fn restock(&self, ctx: &Context, (first, last): (Gid, Gid)) {
         let Some(running) = &self.running else { return };
         for (gid, range) in ctx.check.locks.ranges.range(first..=last) {
-            (running.machine).with_table(|table| table.head.stocks.extend(SEQUENCE, *gid, *range));
+            (running.machine).with_table(|table| table.stocks.extend(SEQUENCE, *gid, *range));
         }
     }
 }

@@ -210,7 +210,7 @@ impl Scenario {
             drain: weight(rng, 6),
             separate: weight(rng, 10),
         };
-        let scenario = Scenario {
+        let mut scenario = Scenario {
             plant,
             locking: None,
             has_priorities: rng.per_mille(250) && plant == Plant::None,
@@ -251,12 +251,14 @@ impl Scenario {
                 quorum_ticks: rng.between(20, 30) as u32,
                 status_ticks: rng.between(1, 5) as u32,
                 queue_bytes: rng.pick(&[400, 2000, 1 << 20, 1 << 20]),
+                backlog_max: usize::MAX,
                 small_max: rng.pick(&[1, 3, 6]),
                 open: GroupParameters::default().open,
             },
             keep_bytes,
             segment_bytes: rng.pick(&[2 << 10, 8 << 10, 64 << 10]),
         };
+        scenario.parameters.backlog_max = scenario.parameters.queue_bytes / 200;
         match kind {
             Kind::GroupLocks => scenario.with_locks(rng, calm),
             _ => scenario,

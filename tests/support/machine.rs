@@ -2,10 +2,12 @@
 //! reports, beside a model of PostgreSQL's lock manager.
 
 use pgr_core::ids::Gid;
+use pgr_core::limits::SEQUENCE_STOCKS_MIN;
 use pgr_core::locks::key::{Lock, Space};
 use pgr_core::locks::lock_state::{BackendLockState, SharedLockState};
 use pgr_core::locks::request::KEYS_MAX;
 use pgr_core::locks::server::{Server, Transaction};
+use pgr_core::locks::stock::OwnStocks;
 use pgr_core::locks::table::{Head, Lists, Record, Table};
 use pgr_core::replica;
 use pgr_core::shmem::cancels::Cancels;
@@ -22,6 +24,7 @@ struct Memory {
     chains: Vec<u32>,
     records: Vec<Record>,
     filters: Vec<u64>,
+    stocks: OwnStocks,
 }
 
 impl Memory {
@@ -33,6 +36,7 @@ impl Memory {
                 chains: vec![0; (records / 8).next_power_of_two()],
                 records: vec![Record::default(); records],
                 filters: vec![0; records],
+                stocks: OwnStocks::new(SEQUENCE_STOCKS_MIN),
             })
         };
         // The head is made on the stack, for which that of a test is too small.
@@ -133,6 +137,7 @@ impl Server for Machine {
             chains,
             records,
             filters,
+            stocks,
         } = &mut **self.memory.borrow_mut();
         body(&mut Table {
             head,
@@ -140,6 +145,7 @@ impl Server for Machine {
             chains,
             records,
             filters,
+            stocks: stocks.stocks(),
         })
     }
 

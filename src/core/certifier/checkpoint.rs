@@ -10,6 +10,7 @@
 //! * for each GID above the floor in order: origin u32, number of entries u32;
 //! * for each entry: hash u64;
 //! * for each entry: slot, one byte;
+//! * in version 3: for each entry its scope u32, and then the summary;
 //! * CRC32 of everything before it.
 //!
 //! A turn: member u64, position u64 (0 while the member rests), changesets of other members seen or
@@ -22,6 +23,7 @@
 use super::history::History;
 use super::index::{GID_MAX, Index, Slot};
 use super::reservation::{ReservationState, Reservations};
+use super::summary::{Scope, Summary};
 use super::{Certifier, Config};
 use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
@@ -31,7 +33,8 @@ use std::fmt;
 use std::slice::ChunksExact;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"PGRS");
-const VERSION: u32 = 2;
+const WITHOUT_SUMMARY: u32 = 2;
+const VERSION: u32 = 3;
 const HEAD_BYTES: usize = 4 + 4 + 7 * 8;
 const CRC_BYTES: usize = 4;
 const MEMBER_BYTES: usize = 16;
@@ -83,11 +86,11 @@ impl Certifier {
                 + self.horizons.len() * MEMBER_BYTES
                 + self.reservations.turns().len() * TURN_BYTES
                 + gids as usize * COMMIT_BYTES
-                + hashes.len() * 9
+                + hashes.len() * 13
                 + CRC_BYTES,
         );
         out.extend_from_slice(&MAGIC.to_le_bytes());
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        (self.summary.as_ref().map_or(WITHOUT_SUMMARY, |_| VERSION)).put(out);
         for word in [
             self.config.keys_max as u64,
             self.last_gid().0,
@@ -114,6 +117,11 @@ impl Certifier {
         hashes.for_each(|hash| out.extend_from_slice(&hash.to_le_bytes()));
         let slots = self.history.slots_above(self.floor);
         out.extend(slots.map(Slot::byte));
+        if let Some(summary) = &self.summary {
+            let scopes = self.history.scopes_above(self.floor);
+            scopes.for_each(|scope| out.extend_from_slice(&scope.0.to_le_bytes()));
+            summary.put(out);
+        }
         let crc = crc32fast::hash(&out[start..]);
         out.extend_from_slice(&crc.to_le_bytes());
     }
@@ -132,7 +140,7 @@ impl Certifier {
             return Err(Damaged);
         }
         let version = number::<u32>(&mut input)?;
-        if version != VERSION {
+        if ![WITHOUT_SUMMARY, VERSION].contains(&version) {
             return Err(Version(version));
         }
         let bound = number::<u64>(&mut input)?;
@@ -186,6 +194,10 @@ impl Certifier {
         let commits = rows(&mut input, COMMIT_BYTES, gids)?;
         let mut hashes = rows(&mut input, 8, entries)?;
         let mut slots = rows(&mut input, 1, entries)?;
+        let has_summary = version == VERSION;
+        let mut scopes = rows(&mut input, 4, if has_summary { entries } else { 0 })?;
+        let summary = has_summary.then(|| number::<Summary>(&mut input));
+        let summary = summary.transpose()?;
         if !input.is_empty() {
             return Err(Damaged);
         }
@@ -205,7 +217,8 @@ impl Certifier {
                 if !index.set(hash, slot, gid) {
                     return Err(Inconsistent("an entry twice under one GID"));
                 }
-                history.push(hash, slot);
+                let scope = scopes.next().and_then(Scope::decoded);
+                history.push(hash, slot, scope.unwrap_or_default());
             }
             history.close(MemberId(origin));
         }
@@ -219,6 +232,7 @@ impl Certifier {
             digest,
             history,
             index,
+            summary,
             reservations,
             pending: Vec::new(),
         })

@@ -4,6 +4,7 @@
 //! contains only the history.
 
 use super::index::Slot;
+use super::summary::Scope;
 use crate::ids::{Gid, MemberId};
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ struct Commit {
     origin: MemberId,
 }
 
-/// The retained history. Stored in columns, it takes 9 bytes for each entry and 16 for each GID.
+/// The retained history. Stored in columns, it takes 13 bytes for each entry and 16 for each GID.
 #[derive(Debug)]
 pub(super) struct History {
     /// GID before the first one in `commits`, which has no gaps.
@@ -27,6 +28,7 @@ pub(super) struct History {
     taken: u64,
     hashes: VecDeque<u64>,
     slots: VecDeque<Slot>,
+    scopes: VecDeque<Scope>,
 }
 
 impl History {
@@ -39,6 +41,7 @@ impl History {
             taken: 0,
             hashes: VecDeque::new(),
             slots: VecDeque::new(),
+            scopes: VecDeque::new(),
         }
     }
 
@@ -48,9 +51,10 @@ impl History {
     }
 
     /// Adds an entry to the GID that the next [`History::close`] completes.
-    pub(super) fn push(&mut self, hash: u64, slot: Slot) {
+    pub(super) fn push(&mut self, hash: u64, slot: Slot, scope: Scope) {
         self.hashes.push_back(hash);
         self.slots.push_back(slot);
+        self.scopes.push_back(scope);
     }
 
     /// Completes the next GID.
@@ -87,6 +91,7 @@ impl History {
         let (old, end) = (self.skipped(floor), self.end_of(floor));
         self.hashes.drain(..old);
         self.slots.drain(..old);
+        self.scopes.drain(..old);
         self.commits.drain(..(floor.0 - self.base.0) as usize);
         (self.base, self.base_end, self.taken) = (floor, end, end);
     }
@@ -100,6 +105,7 @@ impl History {
                 self.taken += 1;
                 let hash = self.hashes.pop_front();
                 let slot = self.slots.pop_front();
+                self.scopes.pop_front();
                 return Some((hash?, slot?, gid));
             }
             self.commits.pop_front();
@@ -128,6 +134,17 @@ impl History {
     /// Slots of the same entries.
     pub(super) fn slots_above(&self, floor: Gid) -> impl ExactSizeIterator<Item = Slot> {
         self.slots.range(self.skipped(floor)..).copied()
+    }
+
+    /// Scopes of the same entries.
+    pub(super) fn scopes_above(&self, floor: Gid) -> impl Iterator<Item = Scope> {
+        self.scopes.range(self.skipped(floor)..).copied()
+    }
+
+    /// The entries of the first GID above `floor`.
+    pub(super) fn entries_after(&self, floor: Gid) -> impl Iterator<Item = (u64, Slot, Scope)> {
+        let places = self.skipped(floor)..self.skipped(floor.next());
+        places.map(|at| (self.hashes[at], self.slots[at], self.scopes[at]))
     }
 
     fn end_of(&self, gid: Gid) -> u64 {

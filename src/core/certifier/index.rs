@@ -10,7 +10,7 @@ use std::hint::black_box;
 
 /// Kind of an entry: its lock mode, whether the key was written or only locked, and whether reads
 /// ignore the write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Slot(u8);
 
 /// Number of slots that a key can have.
@@ -21,6 +21,9 @@ const PLAIN: u8 = 8;
 const SLOT_BITS: u32 = 4;
 
 impl Slot {
+    pub(super) const FIRST: Slot = Slot(0);
+    pub(super) const LAST: Slot = Slot(SLOTS - 1);
+
     pub(super) fn new(mode: LockMode, lock_only: bool) -> Self {
         Self(mode as u8 | if lock_only { LOCK_ONLY } else { 0 })
     }

@@ -11,11 +11,13 @@ pub mod pins;
 #[cfg(test)]
 mod reference;
 mod reservation;
+mod summary;
 #[cfg(test)]
 mod tests;
 
 pub use checkpoint::DecodeError;
 pub use reservation::Reservations;
+pub use summary::Source;
 
 use crate::changeset::Key;
 use crate::ids::{Gid, MemberId};
@@ -26,11 +28,13 @@ use crate::writeset::key::{
 use history::History;
 use index::{GID_MAX, Index, Slot};
 use std::collections::BTreeMap;
+use summary::{Scope, Summary};
 
 /// Parameters on which all members of a group must agree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Config {
     /// Limit for the retained history: GIDs above the floor and their entries, counted together.
+    /// The summary has at most as many entries.
     pub keys_max: usize,
 }
 
@@ -61,7 +65,7 @@ pub enum Verdict {
         /// Member that has the reservation.
         member: MemberId,
     },
-    /// A window begins below the floor, so the entries to compare with may be gone. Also the
+    /// A window begins below the floor, and the summary can't rule a conflict out. Also the
     /// verdict if a snapshot GID is above the last GID, which only a broken origin sends.
     BelowFloor,
 }
@@ -81,10 +85,12 @@ pub struct Certifier {
     digest: u64,
     history: History,
     index: Index,
+    /// `None` until [`Certifier::begin_summary`].
+    summary: Option<Summary>,
     /// Only messages of the total order may change them.
     pub reservations: Reservations,
     /// Entries of the changeset that is being certified; empty between calls.
-    pending: Vec<(u64, Slot)>,
+    pending: Vec<(u64, Slot, Scope)>,
 }
 
 /// Entries purged for each new entry. With a factor above 1, memory shrinks in small steps after
@@ -112,21 +118,39 @@ impl Certifier {
             digest: 0,
             history: History::new(Gid::ZERO),
             index: Index::with_capacity(0),
+            summary: None,
             reservations: Reservations::default(),
             pending: Vec::new(),
         }
     }
 
-    /// Certifies the next changeset of the order. `snapshot` is the last committed GID of its
-    /// origin at the time of the multicast; `keys` is its writeset. If the member made a
-    /// reservation for this transaction, [`Reservations::end`] must follow.
+    /// From now on, a window may reach below the floor, as far as the last GID so far.
+    pub fn begin_summary(&mut self) {
+        let last = self.last_gid();
+        self.summary.get_or_insert_with(|| Summary::new(last));
+    }
+
+    /// [`Certifier::certify_from`], for changes of rows in the group's first database.
     pub fn certify(
         &mut self,
         origin: MemberId,
         snapshot: Gid,
         keys: impl Iterator<Item = Key>,
     ) -> Verdict {
-        let verdict = match self.judge(origin, snapshot, keys) {
+        self.certify_from(Source::default(), origin, snapshot, keys)
+    }
+
+    /// Certifies the next changeset of the order. `snapshot` is the last committed GID of its
+    /// origin at the time of the multicast; `keys` is its writeset. If the member made a
+    /// reservation for this transaction, [`Reservations::end`] must follow.
+    pub fn certify_from(
+        &mut self,
+        source: Source,
+        origin: MemberId,
+        snapshot: Gid,
+        keys: impl Iterator<Item = Key>,
+    ) -> Verdict {
+        let verdict = match self.judge((source, origin), snapshot, keys) {
             Ok(depends_on) => Verdict::Pass {
                 gid: self.enter(origin),
                 depends_on,
@@ -171,7 +195,7 @@ impl Certifier {
         self.history.last()
     }
 
-    /// The floor: a window that begins below it fails.
+    /// The floor: only the summary knows of entries up to it.
     #[must_use]
     pub fn floor(&self) -> Gid {
         self.floor
@@ -195,7 +219,7 @@ impl Certifier {
     /// depends on.
     fn judge(
         &mut self,
-        origin: MemberId,
+        from: (Source, MemberId),
         snapshot: Gid,
         mut keys: impl Iterator<Item = Key>,
     ) -> Result<Gid, Verdict> {
@@ -212,7 +236,7 @@ impl Certifier {
             }
             self.index.touch(some[..count].iter().map(|key| key.hash));
             for key in &some[..count] {
-                let writer = self.judge_key(origin, snapshot, key)?;
+                let writer = self.judge_key(from, snapshot, key)?;
                 depends_on = depends_on.max(writer);
             }
             if count < AHEAD {
@@ -223,7 +247,12 @@ impl Certifier {
 
     /// Checks one key. If several entries conflict, the highest GID is reported. Returns the
     /// highest GID that wrote under a conflicting key, or the floor.
-    fn judge_key(&mut self, origin: MemberId, snapshot: Gid, key: &Key) -> Result<Gid, Verdict> {
+    fn judge_key(
+        &mut self,
+        (source, origin): (Source, MemberId),
+        snapshot: Gid,
+        key: &Key,
+    ) -> Result<Gid, Verdict> {
         if let Some(member) = self.reservations.refuses(origin, key) {
             let relation = key.relation;
             return Err(Verdict::Reserved { relation, member });
@@ -239,19 +268,23 @@ impl Certifier {
         } else {
             snapshot
         };
-        // The search starts at the floor, so entries at or below it don't count even if they are
-        // not purged.
-        let (mut winner, mut writer) = (floor, floor);
-        self.index.visit(key.hash, |slot, gid| {
-            if !slot.conflicts(key.mode) || writes_only && slot.is_lock_only() {
-                return;
-            }
+        let meets = |slot: Slot| slot.conflicts(key.mode) && !(writes_only && slot.is_lock_only());
+        let is_in_window = |slot: Slot, gid: Gid| {
             let bound = if slot.is_lock_only() {
                 lock_gid
             } else {
                 written_above
             };
-            if gid > bound && !blind && !(read && slot.is_plain()) {
+            gid > bound && !blind && !(read && slot.is_plain())
+        };
+        // The search starts at the floor, so entries at or below it don't count even if they are
+        // not purged.
+        let (mut winner, mut writer) = (floor, floor);
+        self.index.visit(key.hash, |slot, gid| {
+            if !meets(slot) {
+                return;
+            }
+            if is_in_window(slot, gid) {
                 winner = winner.max(gid);
             }
             if !slot.is_lock_only() && !lock_only && (!read || blind) {
@@ -266,13 +299,29 @@ impl Certifier {
             });
         }
         if lock_gid < floor && !blind {
-            return Err(Verdict::BelowFloor);
+            let summary = self.summary.as_ref().filter(|s| lock_gid >= s.floor());
+            let older = summary.ok_or(Verdict::BelowFloor)?.find(source, key);
+            let rivals =
+                older.filter(|found| meets(found.slot) && is_in_window(found.slot, found.gid));
+            if let Some(found) = rivals.max_by_key(|found| (found.origin.is_some(), found.gid)) {
+                let (relation, gid) = (key.relation, found.gid);
+                let conflict = |origin| Verdict::Conflict {
+                    relation,
+                    gid,
+                    origin,
+                };
+                return Err(found.origin.map_or(Verdict::BelowFloor, conflict));
+            }
         }
         if !read {
             let slot = Slot::new(key.mode, lock_only);
             let is_plain = key.flags & KEY_PLAIN != 0;
-            self.pending
-                .push((key.hash, if is_plain { slot.plain() } else { slot }));
+            let scope = match self.summary {
+                Some(_) => Scope::of(source, key),
+                None => Scope::default(),
+            };
+            let slot = if is_plain { slot.plain() } else { slot };
+            self.pending.push((key.hash, slot, scope));
         }
         Ok(writer)
     }
@@ -281,14 +330,20 @@ impl Certifier {
     fn enter(&mut self, origin: MemberId) -> Gid {
         let gid = self.last_gid().next();
         assert!(gid <= GID_MAX, "GIDs have run out");
-        for &(hash, slot) in &self.pending {
+        for &(hash, slot, scope) in &self.pending {
             if self.index.set(hash, slot, gid) {
-                self.history.push(hash, slot);
+                self.history.push(hash, slot, scope);
             }
         }
         self.history.close(origin);
         while self.history.weight_above(self.floor) > self.config.keys_max as u64 {
-            self.floor = self.floor.next();
+            let next = self.floor.next();
+            if let Some(summary) = &mut self.summary {
+                let by = (next, self.history.origin(next));
+                (self.history.entries_after(self.floor)).for_each(|entry| summary.add(entry, by));
+                summary.bound(self.config.keys_max);
+            }
+            self.floor = next;
         }
         self.purge(PURGE_BASE + PURGE_FACTOR * self.pending.len());
         gid
@@ -296,8 +351,11 @@ impl Certifier {
 
     /// Raises the floor to the lowest report of a member. Without members it stays.
     fn raise_floor(&mut self) {
-        if let Some(horizon) = self.horizons.values().min() {
-            self.floor = self.floor.max(*horizon);
+        if let Some(&horizon) = self.horizons.values().min().filter(|h| **h >= self.floor) {
+            self.floor = horizon;
+            if let Some(summary) = &mut self.summary {
+                summary.clear(horizon);
+            }
         }
     }
 

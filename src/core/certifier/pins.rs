@@ -5,10 +5,12 @@
 //! with a pin fails, whatever its window. So the decision can always be carried out, and no helper
 //! ever needs a lock of a prepared transaction.
 
-use super::{Certifier, Verdict};
+use super::summary::UNKNOWN_RELATION;
+use super::{Certifier, Source, Verdict};
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
-    FLAG_LOCKS_LISTED, FLAG_PINS, FLAG_PLAIN, FLAG_STRICT, Header, ISOLATION_SERIALIZABLE,
+    FLAG_LOCKS_LISTED, FLAG_PINS, FLAG_PLAIN, FLAG_SCHEMA, FLAG_STRICT, Header,
+    ISOLATION_SERIALIZABLE,
 };
 use crate::changeset::{Key, LockMode};
 use crate::codec::{Codec, fields, variants};
@@ -148,6 +150,30 @@ impl Codec for LockMode {
     }
 }
 
+/// What the certifier's summary must know of a pin's key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Place {
+    relation: u32,
+    is_exact: bool,
+}
+
+fields!(Place { relation, is_exact });
+
+impl Place {
+    /// That of a key which was pinned before there was a summary.
+    const UNKNOWN: Place = Place {
+        relation: UNKNOWN_RELATION,
+        is_exact: false,
+    };
+
+    fn of(source: Source, key: &Key) -> Place {
+        Place {
+            relation: key.relation,
+            is_exact: source.keeps_exact(key),
+        }
+    }
+}
+
 impl Pin {
     fn of(key: &Key) -> Option<Pin> {
         let flags = key.flags & (KEY_READ | KEY_LOCK_ONLY | KEY_PLAIN);
@@ -247,6 +273,8 @@ pub struct Pins {
     /// The number of holders of each pin, and the sum of these.
     index: BTreeMap<Pin, u32>,
     count: usize,
+    /// For each holder, the places of its pins in their order. Only with a summary.
+    places: BTreeMap<Gid, Vec<Place>>,
 }
 
 impl Pins {
@@ -318,8 +346,12 @@ impl Pins {
             flags: key.flags | plain,
             ..key
         });
+        let source = Source {
+            database: header.database_number(),
+            is_schema: header.flags & FLAG_SCHEMA != 0,
+        };
         if self.is_empty() && step.is_none() {
-            return Ok(certifier.certify(origin, snapshot, keys));
+            return Ok(certifier.certify_from(source, origin, snapshot, keys));
         }
         let ended = match step {
             Some(PinStep::Use {}) => self.committing(header, header.xid),
@@ -330,21 +362,23 @@ impl Pins {
             }
             _ => None,
         };
+        let places = ended.and_then(|gid| self.places.remove(&gid));
         let own = ended.map_or_else(Vec::new, |gid| self.remove(gid));
         self.expire(header);
         let holder = self.admit(header, step)?;
         // What was pinned has passed already. It only makes its entries.
-        let passed = |pin: Pin| Key {
+        let passed = |(pin, place): (Pin, Place)| Key {
             hash: pin.hash,
             lock_gid: snapshot,
-            relation: 0,
+            relation: place.relation,
             mode: pin.mode,
-            flags: pin.flags | KEY_BLIND,
+            flags: pin.flags | KEY_BLIND | if place.is_exact { KEY_RELATION } else { 0 },
         };
-        let is_own = |pin: &Pin| own.binary_search(pin).is_ok();
-        let keys = keys.map(|key| Pin::of(&key).filter(is_own).map_or(key, passed));
+        let placed = |key: &Key| Some((Pin::of(key)?, Place::of(source, key)));
+        let is_own = |(pin, _): &(Pin, Place)| own.binary_search(pin).is_ok();
+        let keys = keys.map(|key| placed(&key).filter(is_own).map_or(key, passed));
         self.check(keys.clone(), header, holder.is_some())?;
-        let mut pins = BTreeSet::new();
+        let mut pins = BTreeMap::new();
         if holder.is_some() {
             let exists = existence(
                 header.database_number(),
@@ -352,24 +386,35 @@ impl Pins {
                 LockMode::KeyShare,
                 KEY_LOCK_ONLY,
             );
-            pins.extend(keys.clone().chain([exists]).filter_map(|key| Pin::of(&key)));
+            pins.extend(keys.clone().chain([exists]).filter_map(|key| placed(&key)));
         }
         if self.count + pins.len() > certifier.config.keys_max {
             return Err(Refusal::TooLarge);
         }
         let commits = matches!(step, Some(PinStep::Decide { commits: true, .. }));
-        let decided = own.iter().copied().filter(|_| commits).map(passed);
-        let verdict = certifier.certify(origin, snapshot, keys.chain(decided));
+        let places = (places.into_iter().flatten()).chain(std::iter::repeat(Place::UNKNOWN));
+        let decided = own.iter().copied().zip(places);
+        let decided = decided.filter(|_| commits).map(passed);
+        let verdict = certifier.certify_from(source, origin, snapshot, keys.chain(decided));
         if let (Verdict::Pass { gid, .. }, Some(holder)) = (verdict, holder) {
-            self.insert(
-                gid,
-                Pinned {
-                    holder,
-                    pins: Vec::from_iter(pins),
-                },
-            );
+            let (pins, places) = pins.into_iter().unzip();
+            self.insert(gid, Pinned { holder, pins });
+            if certifier.summary.is_some() {
+                self.places.insert(gid, places);
+            }
         }
         Ok(verdict)
+    }
+
+    /// Appends what the pins' own encoding lacks, because it is that of earlier releases.
+    pub fn put_places(&self, out: &mut Vec<u8>) {
+        Vec::from_iter(self.places.clone()).put(out);
+    }
+
+    /// Reverses [`Pins::put_places`].
+    pub fn get_places(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        self.places = BTreeMap::from_iter(Vec::<(Gid, Vec<Place>)>::get(bytes)?);
+        Some(())
     }
 
     /// Who would hold the keys of a changeset that passes.
@@ -475,6 +520,7 @@ impl Pins {
             return Vec::new();
         };
         self.committing.remove(&gid);
+        self.places.remove(&gid);
         if let Some(name) = holder.name() {
             self.prepared.remove(name);
         }

@@ -105,7 +105,7 @@ impl Reference {
             let foreign = |g: &&Grant| {
                 g.to.is_none() && g.member != origin && g.relations.contains(&mine.relation)
             };
-            if mine.flags & (KEY_RELATION | KEY_READ) == KEY_RELATION
+            if mine.flags & (KEY_RELATION | KEY_READ | KEY_BLIND) == KEY_RELATION
                 && let Some(grant) = self.grants.iter().find(foreign)
             {
                 return Verdict::Reserved {

@@ -16,7 +16,7 @@
 use crate::changeset::Key;
 use crate::ids::MemberId;
 use crate::limits::{RESERVATION_ENTRIES, RESERVED_RELATIONS_MAX};
-use crate::writeset::key::{KEY_READ, KEY_RELATION};
+use crate::writeset::key::{KEY_BLIND, KEY_READ, KEY_RELATION};
 use std::collections::BTreeMap;
 
 /// Whether a member has a reservation, or must wait before the next one.
@@ -107,8 +107,10 @@ impl Reservations {
 
     /// The other member whose reservation forbids `origin` to use this key, if any.
     pub(super) fn refuses(&self, origin: MemberId, key: &Key) -> Option<MemberId> {
-        // Reads of a relation don't hinder the member that reserved it.
-        if self.turns.is_empty() || key.flags & (KEY_RELATION | KEY_READ) != KEY_RELATION {
+        // Reads of a relation don't hinder the member that reserved it. A blind key of a relation
+        // is a pin, which has passed already.
+        let kind = key.flags & (KEY_RELATION | KEY_READ | KEY_BLIND);
+        if self.turns.is_empty() || kind != KEY_RELATION {
             return None;
         }
         self.keeps_out(origin, key.relation)

@@ -23,6 +23,8 @@ pub struct Counted {
     pub bytes: u32,
 }
 
+crate::codec::fields!(Counted { number, bytes });
+
 impl Counted {
     pub(super) fn encode(self) -> [u8; COUNTED_BYTES] {
         let mut out = [0; COUNTED_BYTES];

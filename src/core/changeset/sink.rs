@@ -6,7 +6,7 @@ use std::ops::Range;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Full;
 
-/// Storage that grows: a `Vec` in tests, blocks of the imessage pool in the server.
+/// Storage that grows: a `Vec` in a session, and blocks of the imessage pool between processes.
 pub trait Sink {
     /// Appends all bytes or none.
     fn append(&mut self, bytes: &[u8]) -> Result<(), Full>;
@@ -39,6 +39,7 @@ pub trait Sink {
 
 impl Sink for Vec<u8> {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Full> {
+        self.try_reserve(bytes.len()).map_err(|_| Full)?;
         self.extend_from_slice(bytes);
         Ok(())
     }

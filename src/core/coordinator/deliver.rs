@@ -191,6 +191,18 @@ impl Coordinator {
                 self.replicated.report(id.member, report);
                 self.replicated.pins.unpin(gid);
             }
+            Ok(Message::Rules(report)) => {
+                self.replicated.report(id.member, report);
+                self.replicated.adopt_rules();
+            }
+            Ok(Message::NoRoom(report, first)) => {
+                self.replicated.report(id.member, report);
+                if let Some((member, incarnation, of)) = self.replicated.end_for_room(first)
+                    && (member, incarnation) == self.identity()
+                {
+                    out.push(Effect::DroppedForRoom(of));
+                }
+            }
             Err(error @ MessageError::Version(_)) => {
                 let reason =
                     format!("the group log has a {error}: it was written by another build");
@@ -389,7 +401,7 @@ impl Coordinator {
     /// positions.
     ///
     /// If much is delivered between two of them, this member takes additional ones, so that the log
-    /// before them can be removed.
+    /// before them can be removed. It may have to send one, so all members must be able to read it.
     fn end_of_entry(&mut self, out: &mut Vec<Effect>) {
         if self.last_index == 0 {
             return;
@@ -401,22 +413,25 @@ impl Coordinator {
         } = self.config.parameters;
         let state = if self.replicated.checkpoint_due(checkpoint_messages) {
             self.replicated.checkpoint()
-        } else if self.replicated.is_long(checkpoint_bytes) && self.reads_more_checkpoints() {
+        } else if self.replicated.is_long(checkpoint_bytes) && self.all_run(Release::V0_2) {
             self.replicated.checkpoint_between()
         } else {
             return;
         };
         let (seq, gid) = (self.replicated.seq, self.replicated.last_gid());
-        let state = Bytes::from(state);
-        out.push(Effect::Gcs(GcsCommand::Checkpoint { seq, gid, state }));
+        out.push(Effect::Gcs(GcsCommand::Checkpoint {
+            seq,
+            gid,
+            state: state.into(),
+            refers_to: self.replicated.oldest_fragment(),
+        }));
     }
 
-    /// Whether all members can read additional checkpoints, because this member may have to send
-    /// one.
-    fn reads_more_checkpoints(&mut self) -> bool {
+    /// Whether all members have run this release or a later one.
+    pub(super) fn all_run(&mut self, release: Release) -> bool {
         let common = self.heard.common(&self.view).features;
         self.config.features = self.config.features.max(common);
-        Release::of(self.config.features) >= Release::V0_2
+        Release::of(self.config.features) >= release
     }
 
     /// Replaces the state by a checkpoint. The checkpoint must not contain transactions that this
@@ -446,6 +461,7 @@ impl Coordinator {
             return self.fail_until(RecoveryAction::Time, reason.into(), out);
         }
         self.replicated = restored;
+        self.restored_seq = seq;
         // The lock manager may have missed the ends of transactions, even if the version is its
         // own.
         self.show_directory(0, out);

@@ -186,6 +186,11 @@ impl Dispatch {
         !self.queue.is_empty()
     }
 
+    /// Number of changesets in the queue.
+    pub fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
     /// Number of changesets in the queue and in helpers.
     pub fn len(&self) -> usize {
         let given = self.helpers.iter().filter_map(Helper::given);

@@ -4,6 +4,7 @@ use super::message::{Capabilities, Relations, Role};
 use super::open_transactions::{Bounds, OpenStats};
 use crate::certifier::pins::Refusal;
 use crate::changeset::LockMode;
+use crate::changeset::fragment::FragmentsOf;
 use crate::gcs::{self, Chunks, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
@@ -61,6 +62,8 @@ pub struct GroupParameters {
     /// Maximum bytes of changesets that wait for a helper in memory. Others are read again from the
     /// log.
     pub queue_bytes: usize,
+    /// While so many changesets wait for a helper, a member that catches up takes no deliveries.
+    pub backlog_max: usize,
     /// Number of small changesets that a helper may have while it is busy with the first of them.
     pub small_max: usize,
     /// Bounds for transactions whose fragments are in the log.
@@ -304,6 +307,9 @@ pub enum Event {
     ClaimResync(bool),
     /// This member can't keep up with the others, or can again.
     Lagging(bool),
+    /// This member has no room for the log that the transaction keeps whose first fragment has this
+    /// position.
+    NoRoomFor(u64),
     /// The majority is lost for good, and this server goes on alone.
     AbandonGroup,
     /// An administrator removes another member, which is not running.
@@ -362,6 +368,9 @@ pub enum Effect {
     Swap(u64, MemberId, Bytes),
     /// The changeset with this GID changes what a login reads, such as a role.
     LoginsChange(Gid),
+    /// The group has dropped these fragments of this member, because a member had no room for them.
+    /// This comes before any answer that says so.
+    DroppedForRoom(FragmentsOf),
     /// The directory of locks has changed, after this GID.
     Directory(Box<Directory>, Gid),
     /// A changeset has passed in a group that locks across members.
@@ -414,6 +423,8 @@ pub enum GcsCommand {
         gid: Gid,
         /// The encoded state.
         state: Bytes,
+        /// Index of the oldest log entry that the state refers to.
+        refers_to: Option<u64>,
     },
     /// Calls [`gcs::Gcs::stable`].
     Stable {
@@ -590,11 +601,13 @@ impl Default for GroupParameters {
             quorum_ticks: limits::QUORUM_LOST_TICKS,
             status_ticks: limits::STATUS_IDLE_TICKS,
             queue_bytes: limits::APPLY_QUEUE_BYTES_MAX,
+            backlog_max: limits::BACKLOG_MAX,
             small_max: limits::HELPER_SMALL_MAX,
             open: Bounds {
                 admit: limits::OPEN_ADMIT_BYTES,
                 all: limits::OPEN_BYTES_MAX,
                 silent: limits::OPEN_SILENT_BYTES,
+                transactions: limits::OPEN_TRANSACTIONS_MAX,
             },
         }
     }

@@ -26,6 +26,8 @@
 //! | stamped changeset, of release 0.4.0 | a [`Claim`], a [`Stamp`], a list of locks, then the changeset |
 //! | locks | an [`Order`] |
 //! | fragment of a further database | OID of the database u32, then the fragment |
+//! | rules | nothing |
+//! | no room | position of a transaction's first fragment u64 |
 
 use super::stamp::Stamp;
 use crate::changeset;
@@ -59,10 +61,16 @@ const KIND_LOCKS: u8 = 10;
 const KIND_FRAGMENT_IN: u8 = 11;
 const KIND_UNPIN: u8 = 12;
 const KIND_STAMPED: u8 = 13;
+const KIND_RULES: u8 = 14;
+const KIND_NO_ROOM: u8 = 15;
+/// Earlier releases skip a kind that they don't know, but stop at a version that they don't know.
+/// Skipping [`Message::Rules`] would give them other verdicts, so it has this one.
+const VERSION_OF_RULES: u8 = VERSION | 0x80;
 
 const RESERVE_BYTES: usize = ENVELOPE_BYTES + 4 * RESERVED_RELATIONS_MAX;
 const RELEASE_BYTES: usize = ENVELOPE_BYTES + 16;
 const UNPIN_BYTES: usize = ENVELOPE_BYTES + 8;
+const NO_ROOM_BYTES: usize = ENVELOPE_BYTES + 8;
 const APPLIED_BYTES: usize = ENVELOPE_BYTES + 16;
 const CLAIMED_BYTES: usize = ENVELOPE_BYTES + Claim::BYTES;
 const FRAGMENT_IN_BYTES: usize = ENVELOPE_BYTES + 4;
@@ -169,6 +177,11 @@ pub enum Message {
     Swap(Report, Bytes),
     /// A change of the directory of locks.
     Locks(Report, Order),
+    /// All members run release 0.6.0 or a later one. Its rules hold from here on.
+    Rules(Report),
+    /// Ends the transaction whose first fragment has this position, because the sender has no room
+    /// for the log that it keeps.
+    NoRoom(Report, u64),
 }
 
 /// Reason why a message can't be decoded. It is the same on every member, so all of them skip the
@@ -337,6 +350,24 @@ pub fn unpin(sender: impl Into<Sender>, gid: Gid) -> Bytes {
     Bytes::from(out)
 }
 
+/// Encodes [`Message::Rules`].
+#[must_use]
+pub fn rules(sender: impl Into<Sender>) -> Bytes {
+    let mut out = vec![0; ENVELOPE_BYTES];
+    envelope(&mut out, KIND_RULES, sender);
+    out[1] = VERSION_OF_RULES;
+    Bytes::from(out)
+}
+
+/// Encodes [`Message::NoRoom`].
+#[must_use]
+pub fn no_room(sender: impl Into<Sender>, first: u64) -> Bytes {
+    let mut out = vec![0; NO_ROOM_BYTES];
+    envelope(&mut out[..ENVELOPE_BYTES], KIND_NO_ROOM, sender);
+    put(&mut out, ENVELOPE_BYTES, first);
+    Bytes::from(out)
+}
+
 /// Encodes [`Message::Release`].
 #[must_use]
 pub fn release(sender: impl Into<Sender>, member: MemberId, position: u64) -> Bytes {
@@ -352,7 +383,7 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
     if payload.len() < ENVELOPE_BYTES {
         return Err(MessageError::Length(payload.len()));
     }
-    if payload[1] != VERSION {
+    if payload[1] != VERSION && payload[..2] != [KIND_RULES, VERSION_OF_RULES] {
         return Err(MessageError::Version(payload[1]));
     }
     let report = Report {
@@ -371,6 +402,10 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
         KIND_LOCKS => Order::decode(&payload[ENVELOPE_BYTES..])
             .map(|order| Message::Locks(report, order))
             .ok_or(MessageError::Length(payload.len())),
+        KIND_RULES if payload.len() == ENVELOPE_BYTES => Ok(Message::Rules(report)),
+        KIND_NO_ROOM if payload.len() == NO_ROOM_BYTES => {
+            Ok(Message::NoRoom(report, get(payload, ENVELOPE_BYTES)))
+        }
         KIND_SWAP => Ok(Message::Swap(report, payload.slice(ENVELOPE_BYTES..))),
         KIND_STATUS if payload.len() == STATUS_BYTES => {
             let point = DigestPoint {
@@ -423,7 +458,7 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
             ))
         }
         KIND_STATUS | KIND_RESERVE | KIND_RELEASE | KIND_DROP | KIND_APPLIED | KIND_CLAIMED
-        | KIND_UNPIN => Err(MessageError::Length(payload.len())),
+        | KIND_UNPIN | KIND_RULES | KIND_NO_ROOM => Err(MessageError::Length(payload.len())),
         kind => Err(MessageError::Kind(kind)),
     }
 }
@@ -432,7 +467,7 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
 #[must_use]
 pub fn capabilities(payload: &[u8]) -> Capabilities {
     match payload {
-        [_, VERSION, features, _, a, b, c, d, ..] => Capabilities {
+        [_, VERSION | VERSION_OF_RULES, features, _, a, b, c, d, ..] => Capabilities {
             features: *features,
             changeset_kb: u32::from_le_bytes([*a, *b, *c, *d]),
         },
@@ -451,7 +486,7 @@ pub fn claim(payload: &[u8]) -> Option<Claim> {
 #[must_use]
 pub fn role(payload: &[u8]) -> Role {
     match payload {
-        [_, VERSION, _, role, ..] => Role::from(*role),
+        [_, VERSION | VERSION_OF_RULES, _, role, ..] => Role::from(*role),
         _ => Role::default(),
     }
 }
@@ -550,6 +585,17 @@ mod tests {
     }
 
     #[test]
+    fn golden_bytes_of_the_rules_and_of_a_lack_of_room() {
+        let bytes = rules(REPORT);
+        assert_eq!((&bytes[..2], bytes.len()), (&[14, 132][..], ENVELOPE_BYTES));
+        assert_eq!(parse(&bytes), Ok(Message::Rules(REPORT)));
+        let bytes = no_room(REPORT, 0x0102);
+        assert_eq!(bytes[..2], [15, 4]);
+        assert_eq!(bytes[ENVELOPE_BYTES..], [2, 1, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(parse(&bytes), Ok(Message::NoRoom(REPORT, 0x0102)));
+    }
+
+    #[test]
     fn what_a_member_can_read_stands_where_earlier_releases_wrote_zeros() {
         let capabilities = Capabilities {
             features: 7,
@@ -640,10 +686,10 @@ mod tests {
             parse(&Bytes::from(bytes.clone())),
             Err(MessageError::Length(STATUS_BYTES + 1))
         );
-        bytes[0] = 14;
+        bytes[0] = 16;
         assert_eq!(
             parse(&Bytes::from(bytes.clone())),
-            Err(MessageError::Kind(14))
+            Err(MessageError::Kind(16))
         );
         bytes[1] = 2;
         assert_eq!(parse(&Bytes::from(bytes)), Err(MessageError::Version(2)));

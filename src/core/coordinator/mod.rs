@@ -23,6 +23,7 @@ mod pool;
 mod replicated;
 mod reserving;
 pub mod resync;
+pub mod retention;
 pub mod row_check;
 pub mod stamp;
 mod step;
@@ -39,7 +40,7 @@ pub use event::{
     PassiveStats, RecoveryAction, Stats,
 };
 pub use in_flight::WorkerTicket;
-pub use open_transactions::Bounds;
+pub use open_transactions::{Bounds, OpenStats};
 pub use replicated::Replicated;
 pub use step::Coordinator;
 

@@ -1,14 +1,13 @@
 //! Open transactions: their fragments are ordered, and their changesets are not.
 //!
-//! This state depends on the total order alone. No checkpoint is taken while a transaction is open,
-//! so checkpoints contain none of this state. A member that starts from a checkpoint gets all
-//! fragments that are still needed. Bounds end old transactions, so that checkpoints remain
-//! possible; see [`Open::delivered`].
+//! This state depends on the total order alone. A checkpoint contains it, and the log is kept from
+//! the oldest fragment on. With the rules of releases before 0.6.0, no checkpoint is taken while a
+//! transaction is open, and further bounds end old ones; see [`Open::delivered`].
 
 use crate::changeset::fragment::{self, Counted, FragmentHead, FragmentList, FragmentsOf};
+use crate::codec::{Codec, fields};
 use crate::gcs::Delivery;
 use crate::ids::{Incarnation, MemberId, MessageId};
-use crate::limits::OPEN_TRANSACTIONS_MAX;
 use std::collections::BTreeMap;
 
 /// Place of a fragment in the group log.
@@ -22,7 +21,9 @@ pub struct FragmentPosition {
     pub id: MessageId,
 }
 
-/// Bounds in delivered bytes. They must be equal on all members.
+fields!(FragmentPosition { seq, index, id });
+
+/// Bounds, mostly in delivered bytes. They must be equal on all members.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// See [`crate::limits::OPEN_ADMIT_BYTES`].
@@ -31,6 +32,20 @@ pub struct Bounds {
     pub all: u64,
     /// See [`crate::limits::OPEN_SILENT_BYTES`].
     pub silent: u64,
+    /// See [`crate::limits::OPEN_TRANSACTIONS_MAX`].
+    pub transactions: usize,
+}
+
+impl Bounds {
+    /// Those that remain if checkpoints are taken beside open transactions.
+    pub(super) fn beside_checkpoints(self) -> Bounds {
+        Bounds {
+            admit: u64::MAX,
+            all: u64::MAX,
+            transactions: usize::MAX,
+            ..self
+        }
+    }
 }
 
 /// The fragments of an open transaction.
@@ -41,6 +56,8 @@ pub struct Fragments {
     /// The fragments that currently count, and how many of their bytes.
     pub counted: Vec<Counted>,
 }
+
+fields!(Fragments { places, counted });
 
 impl Fragments {
     /// Position of the first fragment, which identifies the transaction.
@@ -55,9 +72,21 @@ struct Transaction {
     ticket: u64,
     fragments: Fragments,
     bytes: u64,
-    /// Bytes that had been delivered since the last checkpoint when the transaction began.
+    /// Bytes that had been delivered since the last checkpoint when the transaction began. This
+    /// wraps around below 0 if that was before the checkpoint.
     begun: u64,
 }
+
+fields!(Transaction {
+    incarnation,
+    ticket,
+    fragments,
+    bytes,
+    begun
+});
+
+/// A member and a process slot.
+type Worker = (MemberId, u32);
 
 /// Statistics of an open transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +95,8 @@ pub struct OpenStats {
     pub member: MemberId,
     /// Its process slot there, and its ticket in that slot.
     pub of: FragmentsOf,
+    /// Position of its first fragment.
+    pub first: u64,
     /// Bytes of the log since its first fragment, which must be kept for it.
     pub kept: u64,
     /// Number of its ordered fragments.
@@ -78,12 +109,12 @@ pub struct OpenStats {
 #[derive(Debug, Default)]
 pub struct Open {
     /// The transactions by member and process slot.
-    transactions: BTreeMap<(MemberId, u32), Transaction>,
+    transactions: BTreeMap<Worker, Transaction>,
     /// Members with open transactions. The value is the number of delivered bytes at the member's
-    /// last message.
+    /// last message, and wraps around like [`Transaction::begun`].
     heard: BTreeMap<MemberId, u64>,
-    /// Their keys by the position of the first fragment. Some may have ended.
-    firsts: BTreeMap<u64, (MemberId, u32)>,
+    /// Their keys by the position of the first fragment.
+    firsts: BTreeMap<u64, Worker>,
 }
 
 impl Open {
@@ -103,16 +134,26 @@ impl Open {
                     worker: *worker,
                     ticket: t.ticket,
                 },
-                kept: bytes.saturating_sub(t.begun),
+                first: t.fragments.first().unwrap_or_default(),
+                kept: bytes.wrapping_sub(t.begun),
                 fragments: t.fragments.places.len() as u64,
                 bytes: t.bytes,
             })
             .collect()
     }
 
-    /// Number of open transactions.
-    fn len(&self) -> usize {
-        self.transactions.len()
+    /// Index of the log entry with the oldest fragment.
+    pub fn oldest_index(&self) -> Option<u64> {
+        let oldest = self.by_first_fragment(*self.firsts.first_key_value()?.0)?;
+        Some(oldest.places.first()?.index)
+    }
+
+    /// Counts delivered bytes from 0 again, after so many.
+    pub fn count_anew(&mut self, bytes: u64) {
+        let begun = self.transactions.values_mut().map(|t| &mut t.begun);
+        for count in begun.chain(self.heard.values_mut()) {
+            *count = count.wrapping_sub(bytes);
+        }
     }
 
     /// Handles any delivered message and ends transactions whose changeset can't come or must not
@@ -127,16 +168,32 @@ impl Open {
         if let Some(heard) = self.heard.get_mut(&id.member) {
             *heard = bytes;
         }
-        let heard = &self.heard;
-        let before = self.transactions.len();
-        self.transactions.retain(|(member, _), t| {
-            let former = *member == id.member && t.incarnation < id.incarnation;
-            let silent = heard.get(member).is_none_or(|h| bytes - h > bounds.silent);
-            !former && !silent && bytes <= bounds.all
-        });
-        if self.transactions.len() < before {
-            self.forget_members();
+        let is_silent = |heard: u64| bytes.wrapping_sub(heard) > bounds.silent;
+        let ends = |(member, heard): (&MemberId, &u64)| {
+            // Any message of a later incarnation ends those of earlier ones, so all have the same.
+            let first = self.of_member(*member).next();
+            let is_former = |(_, t): (_, &Transaction)| t.incarnation < id.incarnation;
+            let has_restarted = *member == id.member && first.is_some_and(is_former);
+            (has_restarted || is_silent(*heard) || bytes > bounds.all).then_some(*member)
+        };
+        for member in Vec::from_iter(self.heard.iter().filter_map(ends)) {
+            self.removed(member);
         }
+    }
+
+    fn of_member(&self, member: MemberId) -> impl Iterator<Item = (&Worker, &Transaction)> {
+        self.transactions.range((member, 0)..=(member, u32::MAX))
+    }
+
+    fn remove(&mut self, worker: Worker) -> Option<Transaction> {
+        let ended = self.transactions.remove(&worker)?;
+        if let Some(first) = ended.fragments.first() {
+            self.firsts.remove(&first);
+        }
+        if self.of_member(worker.0).next().is_none() {
+            self.heard.remove(&worker.0);
+        }
+        Some(ended)
     }
 
     /// Handles a delivered fragment, and returns whether it is kept. If it doesn't follow the
@@ -154,8 +211,8 @@ impl Open {
         let key = (id.member, of.worker);
         if number == 0 {
             // The slot has begun another transaction, so its previous one is over.
-            self.transactions.remove(&key);
-            let crowded = bytes > bounds.admit || self.len() >= OPEN_TRANSACTIONS_MAX;
+            self.remove(key);
+            let crowded = bytes > bounds.admit || self.transactions.len() >= bounds.transactions;
             if self.is_empty() || !crowded {
                 let transaction = Transaction {
                     incarnation: id.incarnation,
@@ -165,13 +222,10 @@ impl Open {
                     begun: bytes,
                 };
                 self.transactions.insert(key, transaction);
-                self.firsts
-                    .retain(|_, other| *other != key && self.transactions.contains_key(other));
-                self.firsts.insert(delivery.seq, key);
                 self.heard.insert(id.member, bytes);
             }
         }
-        let kept = match self.transactions.get_mut(&key) {
+        match self.transactions.get_mut(&key) {
             Some(t) if t.ticket == of.ticket && t.incarnation == id.incarnation => {
                 let Fragments { places, counted } = &mut t.fragments;
                 let follows = places.len() == number as usize && fragment::count(counted, head);
@@ -182,15 +236,14 @@ impl Open {
                         index: delivery.index,
                         id,
                     });
+                    self.firsts.insert(places[0].seq, key);
                 } else {
-                    self.transactions.remove(&key);
+                    self.remove(key);
                 }
                 follows
             }
             _ => false,
-        };
-        self.forget_members();
-        kept
+        }
     }
 
     /// The fragments of a transaction, if it is open.
@@ -210,9 +263,19 @@ impl Open {
     /// all its fragments.
     pub fn end(&mut self, id: MessageId, of: FragmentsOf) -> Option<Vec<FragmentPosition>> {
         self.fragments(id, of)?;
-        let ended = self.transactions.remove(&(id.member, of.worker));
-        self.forget_members();
+        let ended = self.remove((id.member, of.worker));
         ended.map(|t| t.fragments.places)
+    }
+
+    /// Ends the transaction whose first fragment has this position. Returns whose it was.
+    pub fn end_at(&mut self, first: u64) -> Option<(MemberId, Incarnation, FragmentsOf)> {
+        let (member, worker) = *self.firsts.get(&first)?;
+        let Transaction {
+            incarnation,
+            ticket,
+            ..
+        } = self.remove((member, worker))?;
+        Some((member, incarnation, FragmentsOf { worker, ticket }))
     }
 
     /// Ends a transaction whose changeset has come. Returns the places of the fragments that count,
@@ -227,16 +290,36 @@ impl Open {
         list.counted().map(|c| place(c.number)).collect()
     }
 
-    /// Ends all transactions of a member that has left the group.
+    /// Ends all transactions of a member.
     pub fn removed(&mut self, member: MemberId) {
-        self.transactions.retain(|(m, _), _| *m != member);
-        self.forget_members();
+        for worker in Vec::from_iter(self.of_member(member).map(|(worker, _)| *worker)) {
+            self.remove(worker);
+        }
+    }
+}
+
+impl Codec for Open {
+    fn put(&self, out: &mut impl bytes::BufMut) {
+        (self.transactions.len() as u32).put(out);
+        for (worker, transaction) in &self.transactions {
+            worker.put(out);
+            transaction.put(out);
+        }
+        self.heard.put(out);
     }
 
-    fn forget_members(&mut self) {
-        let transactions = &self.transactions;
-        self.heard
-            .retain(|m, _| transactions.keys().any(|(member, _)| member == m));
+    fn get(bytes: &mut &[u8]) -> Option<Open> {
+        let transactions = BTreeMap::from_iter(Vec::<(Worker, Transaction)>::get(bytes)?);
+        let first = |(worker, t): (&Worker, &Transaction)| {
+            let Fragments { places, counted } = &t.fragments;
+            let are_there = counted.iter().all(|c| (c.number as usize) < places.len());
+            Some((t.fragments.first().filter(|_| are_there)?, *worker))
+        };
+        Some(Open {
+            firsts: transactions.iter().map(first).collect::<Option<_>>()?,
+            heard: Codec::get(bytes)?,
+            transactions,
+        })
     }
 }
 

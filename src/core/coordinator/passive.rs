@@ -241,6 +241,7 @@ pub fn concerns_passive(event: &Event) -> bool {
             | Event::Progress { .. }
             | Event::Tick
             | Event::ClaimResync(_)
+            | Event::NoRoomFor(_)
             | Event::RemoveMember(_)
             | Event::Swap(_)
             | Event::StopGroup

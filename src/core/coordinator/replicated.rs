@@ -12,7 +12,7 @@ use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
 use crate::changeset::header::{FLAG_RISING_TIME, Header};
 use crate::codec::Codec;
 use crate::gcs::{Delivery, View};
-use crate::ids::{Gid, MemberId, MessageId};
+use crate::ids::{Gid, Incarnation, MemberId, MessageId};
 use crate::locks::directory::Directory;
 use std::collections::BTreeMap;
 
@@ -27,6 +27,9 @@ const WITH_PINS: u32 = 0x100;
 const WITH_TIME: u32 = 0x200;
 /// Added once [`Replicated::catalogs_uncovered`] is set, which follows the time.
 const WITH_CATALOGS: u32 = 0x400;
+/// Added with the rules of release 0.6.0. The places of pins and the open transactions follow that
+/// GID.
+const WITH_RULES: u32 = 0x800;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -45,9 +48,10 @@ pub struct Replicated {
     digests: Digests,
     /// Digest at the newest GID at which digests are compared.
     point: DigestPoint,
-    /// Always empty when a checkpoint is taken.
     open: Open,
     bounds: Bounds,
+    /// Whether the rules of release 0.6.0 hold.
+    has_rules: bool,
     /// A checkpoint has it only if the group has ever locked across members.
     pub directory: Directory,
     /// The keys of prepared transactions.
@@ -85,11 +89,25 @@ impl Replicated {
             point: DigestPoint::default(),
             open: Open::default(),
             bounds: parameters.open,
+            has_rules: false,
             directory: Directory::default(),
             pins: Pins::default(),
             last_time: 0,
             catalogs_uncovered: Gid::ZERO,
         }
+    }
+
+    /// Whether the rules of release 0.6.0 hold: the certifier has a summary, and open transactions
+    /// prevent no checkpoint.
+    pub fn has_rules(&self) -> bool {
+        self.has_rules
+    }
+
+    /// Lets them hold from here on.
+    pub fn adopt_rules(&mut self) {
+        self.has_rules = true;
+        self.bounds = self.bounds.beside_checkpoints();
+        self.certifier.begin_summary();
     }
 
     /// Counts the next delivery.
@@ -122,6 +140,24 @@ impl Replicated {
         self.open.end(id, of);
     }
 
+    /// Ends the transaction whose first fragment has this position, so that the log gets shorter.
+    /// Returns whose it was.
+    pub fn end_for_room(&mut self, first: u64) -> Option<(MemberId, Incarnation, FragmentsOf)> {
+        let ended = self.open.end_at(first)?;
+        // The last checkpoint refers to its fragments, so another one is due at once.
+        self.since_any.0 = self.since_any.0.max(u64::MAX / 2);
+        Some(ended)
+    }
+
+    /// Index of the log entry with the oldest fragment that waits for its changeset.
+    pub fn oldest_fragment(&self) -> Option<u64> {
+        self.open.oldest_index()
+    }
+
+    fn allows_checkpoint(&self) -> bool {
+        self.has_rules || self.open.is_empty()
+    }
+
     /// Returns the places of the fragments of a delivered changeset, or `None` if one was not kept.
     pub fn close(
         &mut self,
@@ -139,15 +175,15 @@ impl Replicated {
     /// Whether a regular checkpoint is due at the next end of an entry.
     ///
     /// Since the last one there must be `messages` messages and at least as many bytes as it had.
-    /// So checkpoints are never most of the log. No checkpoint is due while fragments wait for
-    /// their changesets, because a member that starts from it would lack them.
+    /// So checkpoints are never most of the log.
     pub fn checkpoint_due(&self, messages: u64) -> bool {
         let (seq, bytes) = self.checkpoint;
-        self.seq - seq >= messages && self.since_checkpoint >= bytes && self.open.is_empty()
+        self.seq - seq >= messages && self.since_checkpoint >= bytes && self.allows_checkpoint()
     }
 
     /// Takes a regular checkpoint.
     pub fn checkpoint(&mut self) -> Vec<u8> {
+        self.open.count_anew(self.since_checkpoint);
         let state = self.encode();
         self.checkpoint = (self.seq, state.len() as u64);
         self.since_checkpoint = 0;
@@ -159,7 +195,7 @@ impl Replicated {
     /// kind there must be `bytes` bytes, and at least as many as it had.
     pub fn is_long(&self, bytes: u64) -> bool {
         let (since, size) = self.since_any;
-        since >= bytes.max(size) && self.open.is_empty()
+        since >= bytes.max(size) && self.allows_checkpoint()
     }
 
     /// Takes an additional checkpoint of this member alone. The positions of regular checkpoints
@@ -338,7 +374,8 @@ impl Replicated {
         let has_catalogs = self.catalogs_uncovered != Gid::ZERO;
         let parts = flag(has_pins, WITH_PINS)
             | flag(has_time, WITH_TIME)
-            | flag(has_catalogs, WITH_CATALOGS);
+            | flag(has_catalogs, WITH_CATALOGS)
+            | flag(self.has_rules, WITH_RULES);
         (version | parts).put(&mut out);
         if has_pins {
             self.pins.put(&mut out);
@@ -348,6 +385,10 @@ impl Replicated {
         }
         if has_catalogs {
             self.catalogs_uncovered.put(&mut out);
+        }
+        if self.has_rules {
+            self.pins.put_places(&mut out);
+            self.open.put(&mut out);
         }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
@@ -395,7 +436,7 @@ impl Replicated {
         }
         let mut places = None;
         let version = u32::get(from);
-        let pins = match version.filter(|version| version & WITH_PINS != 0) {
+        let mut pins = match version.filter(|version| version & WITH_PINS != 0) {
             Some(_) => Pins::get(from).ok_or_else(damaged)?,
             None => Pins::default(),
         };
@@ -407,7 +448,14 @@ impl Replicated {
             Some(_) => Gid::get(from).ok_or_else(damaged)?,
             None => Gid::ZERO,
         };
-        match version.map(|version| version & !(WITH_PINS | WITH_TIME | WITH_CATALOGS)) {
+        let has_rules = version.is_some_and(|version| version & WITH_RULES != 0);
+        let mut open = Open::default();
+        if has_rules {
+            pins.get_places(from).ok_or_else(damaged)?;
+            open = Open::get(from).ok_or_else(damaged)?;
+        }
+        let parts = WITH_PINS | WITH_TIME | WITH_CATALOGS | WITH_RULES;
+        match version.map(|version| version & !parts) {
             Some(VERSION) => {}
             Some(BETWEEN) => {
                 let mut word = || u64::get(from).ok_or_else(damaged);
@@ -424,7 +472,11 @@ impl Replicated {
         if let Some((checkpoint, since)) = places {
             (replicated.checkpoint, replicated.since_checkpoint) = (checkpoint, since);
         }
+        if has_rules {
+            replicated.adopt_rules();
+        }
         Ok(Replicated {
+            open,
             pins,
             last_time,
             catalogs_uncovered,
@@ -484,6 +536,7 @@ impl Replicated {
                     point,
                     open: Open::default(),
                     bounds: parameters.open,
+                    has_rules: false,
                     directory,
                     pins: Pins::default(),
                     last_time: 0,

@@ -2,14 +2,84 @@
 
 use crate::ids::{Gid, MemberId, Oid};
 use crate::shmem::row_hashes::Sums;
+use std::time::Duration;
 
 /// Digest of a member that can't compare the table now.
 pub const UNKNOWN: u64 = 0;
 /// Digest of a member that can't read the table, because its files are damaged.
 pub const DAMAGED: u64 = u64::MAX;
 
+/// A piece should take about so long, because its snapshot keeps VACUUM from removing rows.
+const PIECE_TIME: Duration = Duration::from_secs(1);
+const FIRST_ROWS: u32 = 10_000;
+
+/// Some rows of a table, in the order of its primary key.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Piece {
+    /// The groups of tables that its pass reads, one bit for each.
+    pub groups: u32,
+    /// OID of the table.
+    pub relation: u32,
+    /// Number of the rows; 0 for all.
+    pub rows: u32,
+    /// Empty, or the key after which they begin: its text in hexadecimal digits. All rows up to it
+    /// were equal.
+    pub after: Vec<u8>,
+}
+
+crate::codec::fields!(Piece {
+    groups,
+    relation,
+    rows,
+    after
+});
+
+impl Piece {
+    /// All rows of a table.
+    #[must_use]
+    pub fn whole(groups: u32, relation: u32) -> Piece {
+        Piece {
+            groups,
+            relation,
+            ..Piece::default()
+        }
+    }
+
+    /// The first rows of a table.
+    #[must_use]
+    pub fn first(groups: u32, relation: u32) -> Piece {
+        Piece {
+            rows: FIRST_ROWS,
+            ..Piece::whole(groups, relation)
+        }
+    }
+
+    /// The piece after this one, which ended with `key` and `took` so long to read.
+    #[must_use]
+    pub fn next(&self, key: &[u8], took: Duration) -> Piece {
+        let factor = PIECE_TIME.div_duration_f64(took).min(2.0);
+        Piece {
+            rows: ((f64::from(self.rows) * factor) as u32).max(1),
+            after: key.to_vec(),
+            ..*self
+        }
+    }
+
+    /// Whether it needs no key.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.rows == 0 && self.after.is_empty()
+    }
+
+    /// Whether it has the same rows as another.
+    #[must_use]
+    pub fn is_like(&self, other: &Piece) -> bool {
+        (self.relation, self.rows, &self.after) == (other.relation, other.rows, &other.after)
+    }
+}
+
 /// A message about the rows of a table.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Content {
     /// Questions follow.
     Begin,
@@ -18,6 +88,10 @@ pub enum Content {
         /// The table.
         relation: Oid,
     },
+    /// Takes the place of [`Content::Ask`] since release 0.6.0.
+    AskPiece(Piece),
+    /// No more questions follow in any database.
+    End,
     /// The sender's digest.
     Answer {
         /// GID of the question.
@@ -46,10 +120,18 @@ pub enum Content {
 impl Content {
     /// Encodes it as text.
     #[must_use]
-    pub fn encode(self) -> String {
+    pub fn encode(&self) -> String {
         match self {
             Content::Begin => "begin".into(),
             Content::Ask { relation } => format!("ask {relation}"),
+            Content::AskPiece(piece) => {
+                let after = String::from_utf8_lossy(&piece.after);
+                format!(
+                    "piece {} {} {} {after}",
+                    piece.groups, piece.relation, piece.rows
+                )
+            }
+            Content::End => "end".into(),
             Content::Answer { gid, digest } => format!("answer {gid} {digest}"),
             Content::AskChanges => "changes".into(),
             Content::Changes { gid, since, sums } => {
@@ -69,6 +151,18 @@ impl Content {
             ["ask", relation] => Some(Content::Ask {
                 relation: Oid(relation.parse().ok()?),
             }),
+            // The key becomes a part of a query.
+            ["piece", groups, relation, rows, after]
+                if after.bytes().all(|byte| byte.is_ascii_hexdigit()) =>
+            {
+                Some(Content::AskPiece(Piece {
+                    groups: groups.parse().ok()?,
+                    relation: relation.parse().ok()?,
+                    rows: rows.parse().ok()?,
+                    after: after.into(),
+                }))
+            }
+            ["end"] => Some(Content::End),
             ["answer", gid, digest] => Some(Content::Answer {
                 gid: Gid(gid.parse().ok()?),
                 digest: digest.parse().ok()?,
@@ -144,6 +238,20 @@ pub fn judge(own: u64, answers: &[(MemberId, u64)], voters: &[(MemberId, bool)])
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pieces_grow_until_they_take_a_second_and_their_keys_stay_digits() {
+        let first = Piece::first(3, 16384);
+        let next = |millis| first.next(b"7b317d", Duration::from_millis(millis));
+        assert_eq!(
+            [0, 800, 10_000].map(|ms| next(ms).rows),
+            [20_000, 12_500, 1000]
+        );
+        for content in [next(0), first.clone()].map(Content::AskPiece) {
+            assert_eq!(Content::decode(content.encode().as_bytes()), Some(content));
+        }
+        assert_eq!(Content::decode(b"piece 3 16384 5 7b'"), None);
+    }
 
     const THREE: [(MemberId, bool); 3] = [
         (MemberId(1), true),

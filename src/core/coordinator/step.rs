@@ -14,9 +14,10 @@ use super::pin_expiry::PinExpiry;
 use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
-use crate::gcs::{MemberInfo, View};
+use crate::gcs::{MemberInfo, NOT_IN_LOG, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, Incarnation, MemberId};
+use crate::mode::Release;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -31,6 +32,8 @@ pub struct Coordinator {
     pub(super) replicated: Replicated,
     /// Log index of the last delivery; 0 before the first.
     pub(super) last_index: u64,
+    /// Position of the checkpoint from which the state has begun.
+    pub(super) restored_seq: u64,
     /// GID of the last schema change.
     pub(super) schema_gid: Gid,
     /// Multicasts of this member.
@@ -82,6 +85,7 @@ impl Coordinator {
             failure: None,
             replicated: Replicated::genesis(&config.parameters),
             last_index: 0,
+            restored_seq: 0,
             schema_gid: Gid::ZERO,
             in_flight: InFlight::default(),
             waiting: Waiting::default(),
@@ -148,6 +152,14 @@ impl Coordinator {
     #[must_use]
     pub fn work_waits(&self) -> bool {
         self.dispatch.work_waits() || self.commits_awaited()
+    }
+
+    /// Whether further deliveries should wait in the log, so that catching up takes bounded memory.
+    /// A member that is open needs them for its sessions.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        matches!(self.state, GroupState::Recovering | GroupState::Joining)
+            && self.dispatch.queued() >= self.config.parameters.backlog_max
     }
 
     /// Returns values for the statistics views.
@@ -321,6 +333,11 @@ impl Coordinator {
             Event::LogRead { seq, payload } => self.log_read(seq, payload, out),
             Event::Tick => self.tick(out),
             Event::Lagging(lags) => self.flow_control.lags = lags,
+            Event::NoRoomFor(first) => {
+                if self.replicated.has_rules() && self.may_send_status() {
+                    self.offer_status(message::no_room(self.sender(), first), out);
+                }
+            }
             Event::ClaimResync(claims) => self.claim(claims),
             Event::AbandonGroup => out.push(Effect::Gcs(GcsCommand::Abandon)),
             Event::RemoveMember(member) => out.push(Effect::Gcs(GcsCommand::Remove(member))),
@@ -446,7 +463,11 @@ impl Coordinator {
                 out,
             ),
             Err(error) => self.fail_until(
-                RecoveryAction::Time,
+                // A fragment from before the checkpoint is gone if the log was cut for its size.
+                match seq <= self.restored_seq && error.contains(NOT_IN_LOG) {
+                    true => RecoveryAction::Resync,
+                    false => RecoveryAction::Time,
+                },
                 format!("delivery {seq} can't be read from the log: {error}"),
                 out,
             ),
@@ -474,6 +495,9 @@ impl Coordinator {
         (self.reserving).tick(self.replicated.reservations(), is_online);
         self.pin_expiry.tick(&self.replicated.pins, is_online);
         self.report_when_quiet(out);
+        if !self.replicated.has_rules() && self.may_send_status() && self.all_run(Release::V0_6) {
+            self.offer_status(message::rules(self.sender()), out);
+        }
         let stable = (self.restart_gid(), self.replicated.flushed_by_all());
         if stable != self.stable {
             self.stable = stable;

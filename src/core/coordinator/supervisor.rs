@@ -3,9 +3,10 @@
 
 use super::event::{MemberStats, Stats};
 use super::message::Role;
+use super::retention::{Growth, Space};
 use super::vitals::{Monitor, Time, Vitals};
 use crate::changeset::fragment::FragmentsOf;
-use crate::gcs::{Leadership, MemberInfo, View};
+use crate::gcs::{Leadership, LogSize, MemberInfo, Retention, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::locks::manager::Surroundings;
@@ -47,6 +48,10 @@ pub struct Situation<'a> {
     pub join_timeout: Option<Duration>,
     /// `replication_idle_transaction_log_size`.
     pub idle_log_bytes: Option<u64>,
+    /// The room for its log, once that is known.
+    pub space: Option<Space>,
+    /// How long its log is.
+    pub log_size: LogSize,
     /// Whether the group's mode lets a member become `lagging`.
     pub may_lag: bool,
     /// With `replication_drain`: whether it has given up its homes and its lease.
@@ -68,6 +73,10 @@ pub enum Duty {
     Remember(Vec<MemberInfo>),
     /// Aborts this transaction if it is idle, because it keeps too much of the log.
     AbortIdle(FragmentsOf),
+    /// Keeps so much of the log for others.
+    Retain(Retention),
+    /// Has the group end the transaction whose first fragment has this position, for lack of room.
+    EndForRoom(u64),
     /// Ends the incarnation.
     Fail(String),
 }
@@ -82,6 +91,7 @@ pub struct Supervisor {
     leader: Option<MemberId>,
     /// A GID for which a helper has found no room, and since when.
     lacks_room: Option<(Gid, Time)>,
+    growth: Growth,
     was_stalled: bool,
     lags: bool,
     /// The last leader that was another member, and when it was that.
@@ -106,6 +116,7 @@ impl Supervisor {
             role,
             leader: None,
             lacks_room: None,
+            growth: Growth::default(),
             was_stalled: false,
             lags: false,
             predecessor: None,
@@ -131,7 +142,7 @@ impl Supervisor {
         self.monitor.led_by(leadership)
     }
 
-    /// Records that a helper could not apply `gid`, because a disk is full.
+    /// Records that a helper could not apply `gid`, for lack of disk space or memory.
     pub fn no_room(&mut self, gid: Gid, now: Time) {
         self.lacks_room.get_or_insert((gid, now));
     }
@@ -230,6 +241,7 @@ impl Supervisor {
         self.report(at, reports);
         let mut duties = self.exchange_vitals(at, reports);
         duties.extend(self.watch_disks(at, reports));
+        self.watch_log(at, reports, &mut duties);
         duties.extend(self.watch_fitness(at, reports));
         self.advise_locks(at);
         duties.extend(self.watch_joining(at, reports));
@@ -337,6 +349,21 @@ impl Supervisor {
         let is_stalled = at.vitals.state == GroupState::Stalled;
         (std::mem::replace(&mut self.was_stalled, is_stalled) != is_stalled)
             .then_some(Duty::Stalled(is_stalled))
+    }
+
+    /// Decides how much of the log is kept, and reports that.
+    fn watch_log(&mut self, at: &Situation, reports: &Reports, duties: &mut Vec<Duty>) {
+        let Some(space) = at.space else { return };
+        let keep = space.retention(at.log_size.kept, self.monitor.copy(at.now));
+        let rate = self.growth.rate(at.log_size, at.now);
+        reports.log.set(at.log_size.kept, keep, rate);
+        duties.push(Duty::Retain(keep));
+        let open = &at.stats.open_transactions;
+        if let Some(first) = self.growth.victim((space, keep), open, at.now) {
+            let problem =
+                "the disk of the group log is nearly full: ending the oldest large transaction";
+            duties.extend([Duty::Warn(problem.into()), Duty::EndForRoom(first)]);
+        }
     }
 
     /// Reports whether this member lags or is drained.

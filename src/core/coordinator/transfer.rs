@@ -1,8 +1,8 @@
 //! Carries the bytes of a new copy over the connection of two members, beside the engine's frames.
 //!
-//! The sender stays within a window of what the receiver has passed on. So the copy takes little
-//! memory, and delays the engine's frames only by that window. A frame that is lost with its
-//! connection ends the transfer.
+//! The sender stays within a window of what the receiver has passed on. That is twice what the link
+//! holds, so the copy fills the link, and hardly delays the engine's frames. The sender keeps the
+//! bytes of the window, and sends them again if they were lost with a connection.
 //!
 //! A frame is [`FIRST_BYTE`], its kind u8, the transfer u64, a number u64, and bytes; little
 //! endian.
@@ -13,15 +13,23 @@ use crate::ids::Gid;
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
+use std::time::Duration;
 
 const FIRST_BYTE: u8 = Side::Transfer as u8;
 /// Precedes each frame of a guest. A request to join has the id of its group there, which is not 0.
 pub const GUEST_PREFIX: [u8; 8] = [0; 8];
 /// Most bytes in a frame.
 pub const CHUNK_BYTES: usize = 64 << 10;
-const WINDOW_BYTES: u64 = 512 << 10;
-/// Both ends send a frame at each tick. They give up after so many ticks without one.
-const SILENCE_TICKS: u32 = (30_000 / TICK_MS) as u32;
+/// The least window, and the only one of releases before 0.6.0.
+const WINDOW_BYTES_MIN: u64 = 512 << 10;
+/// It fills 10 Gbit/s at a round trip of 25 ms.
+const WINDOW_BYTES_MAX: u64 = 32 << 20;
+/// The frame by which a receiver says that it takes a larger window, and asks for lost bytes.
+pub const OFFER: Frame = Frame::Window(WINDOW_BYTES_MAX);
+const TICKS_PER_SECOND: u64 = 1000 / TICK_MS;
+/// Both ends send a frame at each tick. They give up after a silence of a tenth of the time so far,
+/// within these bounds.
+const SILENCE_TICKS: (u64, u64) = (30 * TICKS_PER_SECOND, 600 * TICKS_PER_SECOND);
 
 /// A message of a transfer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,6 +46,11 @@ pub enum Frame {
     End(u64),
     /// The receiver has passed on so many bytes.
     Ack(u64),
+    /// The receiver takes a window of so many bytes. Releases before 0.6.0 lack this frame and the
+    /// next.
+    Window(u64),
+    /// The receiver lacks the bytes from this offset on.
+    Resend(u64),
     /// The other end has closed the transfer, for this reason.
     Close(String),
 }
@@ -53,6 +66,8 @@ impl Frame {
             Frame::Ack(offset) => (4, *offset, &[]),
             Frame::Describe => (6, 0, &[]),
             Frame::Size(bytes) => (7, *bytes, &[]),
+            Frame::Window(bytes) => (8, *bytes, &[]),
+            Frame::Resend(offset) => (9, *offset, &[]),
             Frame::Close(reason) => (5, 0, reason.as_bytes()),
         };
         let mut out = vec![FIRST_BYTE, kind];
@@ -77,50 +92,125 @@ impl Frame {
             5 => Frame::Close(String::from_utf8_lossy(&bytes).into_owned()),
             6 => Frame::Describe,
             7 => Frame::Size(number),
+            8 => Frame::Window(number),
+            9 => Frame::Resend(number),
             _ => return None,
         };
         Some((transfer, frame))
     }
 }
 
-fn count_silence(ticks: &mut u32) -> Result<(), String> {
-    *ticks += 1;
-    if *ticks > SILENCE_TICKS {
-        return Err("the other member was silent for too long".into());
-    }
-    Ok(())
+/// The time of one end.
+#[derive(Debug, Default)]
+struct Ticks {
+    all: u64,
+    silent: u64,
+    /// Bytes that it may still move before the next tick; `None` for no limit.
+    allowance: Option<u64>,
 }
 
-/// The provider's end. An error ends the transfer.
+impl Ticks {
+    /// `rate` is the limit in bytes a second.
+    fn count(&mut self, rate: Option<u64>) -> Result<(), String> {
+        (self.all, self.silent) = (self.all + 1, self.silent + 1);
+        self.allowance = rate.map(|rate| rate.div_ceil(TICKS_PER_SECOND));
+        if self.silent > (self.all / 10).clamp(SILENCE_TICKS.0, SILENCE_TICKS.1) {
+            return Err("the other member was silent for too long".into());
+        }
+        Ok(())
+    }
+
+    fn allowed(&self, bytes: usize) -> usize {
+        self.allowance
+            .map_or(bytes, |left| bytes.min(left as usize))
+    }
+
+    fn spend(&mut self, bytes: usize) {
+        self.allowance = self.allowance.map(|left| left - bytes as u64);
+    }
+}
+
+/// Bytes that are not acknowledged.
+#[derive(Debug)]
+struct Chunk {
+    offset: u64,
+    bytes: Bytes,
+    sent: Duration,
+}
+
+/// The provider's end. An error ends the transfer. All times are of one monotonic clock.
 #[derive(Debug, Default)]
 pub struct Sending {
     sent: u64,
     acknowledged: u64,
+    under_way: VecDeque<Chunk>,
+    /// The offset from which they are to be sent again.
+    lost: Option<u64>,
+    /// The largest window that the receiver has said that it takes.
+    offered: Option<u64>,
+    /// The shortest time from sending to acknowledgement.
+    round_trip: Option<Duration>,
+    /// The most bytes that a recent tick has seen acknowledged, and the offset at the last tick.
+    delivered: (u64, u64),
     has_ended: bool,
-    silence: u32,
+    ticks: Ticks,
 }
 
 impl Sending {
     /// Handles a frame of the receiver.
-    pub fn take(&mut self, frame: Frame) -> Result<(), String> {
-        self.silence = 0;
+    pub fn take(&mut self, frame: Frame, now: Duration) -> Result<(), String> {
+        self.ticks.silent = 0;
         match frame {
-            Frame::Ack(offset) if offset <= self.sent => self.acknowledged = offset,
+            Frame::Ack(offset) if offset <= self.sent => {
+                self.acknowledged = self.acknowledged.max(offset);
+                let has_arrived = |c: &mut Chunk| c.offset + c.bytes.len() as u64 <= offset;
+                while let Some(chunk) = self.under_way.pop_front_if(has_arrived) {
+                    let took = now - chunk.sent;
+                    self.round_trip = Some(self.round_trip.map_or(took, |least| least.min(took)));
+                }
+            }
+            Frame::Window(bytes) => self.offered = Some(bytes),
+            Frame::Resend(offset) => self.lost = Some(offset),
             Frame::Close(reason) => return Err(reason),
             _ => return Err("the other member sent an unexpected frame".into()),
         }
         Ok(())
     }
 
+    fn window(&self) -> u64 {
+        let round_trip = self.round_trip.unwrap_or_default().as_micros() as u64;
+        let in_link = self.delivered.0.saturating_mul(round_trip) / (TICK_MS * 1000);
+        let most = self.offered.unwrap_or_default().min(WINDOW_BYTES_MAX);
+        in_link.saturating_mul(2).min(most).max(WINDOW_BYTES_MIN)
+    }
+
     /// Turns what `source` has into frames, as far as the window allows. `source` must not block.
-    pub fn pump(&mut self, source: &mut impl Read, out: &mut Vec<Frame>) -> Result<(), String> {
-        while !self.has_ended && self.sent - self.acknowledged < WINDOW_BYTES {
-            let mut chunk = Vec::new();
-            let read = source.take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
+    pub fn pump(
+        &mut self,
+        source: &mut impl Read,
+        now: Duration,
+        out: &mut Vec<Frame>,
+    ) -> Result<(), String> {
+        if let Some(offset) = self.lost.take() {
+            let lost = self.under_way.iter().filter(|c| c.offset >= offset);
+            out.extend(lost.map(|c| Frame::Data(c.offset, c.bytes.clone())));
+        }
+        while !self.has_ended && self.sent - self.acknowledged < self.window() {
+            let (mut chunk, most) = (Vec::new(), self.ticks.allowed(CHUNK_BYTES));
+            if most == 0 {
+                break;
+            }
+            let read = source.take(most as u64).read_to_end(&mut chunk);
             if !chunk.is_empty() {
-                let offset = self.sent;
-                self.sent += chunk.len() as u64;
-                out.push(Frame::Data(offset, chunk.into()));
+                let (offset, bytes) = (self.sent, Bytes::from(chunk));
+                self.sent += bytes.len() as u64;
+                self.ticks.spend(bytes.len());
+                out.push(Frame::Data(offset, bytes.clone()));
+                self.under_way.push_back(Chunk {
+                    offset,
+                    bytes,
+                    sent: now,
+                });
             }
             match read {
                 Ok(bytes) => self.has_ended = bytes == 0,
@@ -131,45 +221,68 @@ impl Sending {
         Ok(())
     }
 
-    /// Counts a tick, and returns its frame.
-    pub fn tick(&mut self) -> Result<Frame, String> {
-        count_silence(&mut self.silence)?;
+    /// Counts a tick, and returns its frame. `rate` is the limit in bytes a second.
+    pub fn tick(&mut self, rate: Option<u64>) -> Result<Frame, String> {
+        self.ticks.count(rate)?;
+        let (most, before) = self.delivered;
+        let now = self.acknowledged - before;
+        self.delivered = (now.max(most - most / 8), self.acknowledged);
         Ok(match self.has_ended {
             true => Frame::End(self.sent),
             false => Frame::Data(self.sent, Bytes::new()),
         })
     }
+
+    /// Whether the receiver goes on after a lost connection.
+    #[must_use]
+    pub fn can_resume(&self) -> bool {
+        self.offered.is_some()
+    }
+
+    /// Whether the last byte was sent.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
 }
 
-/// The failed member's end. An error ends the transfer.
+/// The end of the server that takes the copy. An error ends the transfer.
 #[derive(Debug, Default)]
 pub struct Receiving {
     received: u64,
     passed_on: u64,
     size: Option<u64>,
     waiting: VecDeque<Bytes>,
+    /// While bytes are missing: the ticks since that has shown.
+    gap: Option<u64>,
     has_ended: bool,
-    silence: u32,
+    ticks: Ticks,
 }
 
 impl Receiving {
     /// Handles a frame of the sender.
     pub fn take(&mut self, frame: Frame) -> Result<(), String> {
-        self.silence = 0;
         match frame {
-            Frame::Data(offset, _) | Frame::End(offset) if offset != self.received => {
-                return Err("a part was lost with the connection".into());
+            // This is no sign of life, because an earlier release sends nothing again.
+            Frame::Data(offset, _) | Frame::End(offset) if offset > self.received => {
+                self.gap.get_or_insert(0);
+                return Ok(());
             }
-            Frame::Data(_, bytes) if bytes.is_empty() => {}
-            Frame::Data(offset, bytes) if offset - self.passed_on < WINDOW_BYTES => {
+            Frame::Size(bytes) => {
+                self.size = Some(bytes);
+                return Ok(());
+            }
+            Frame::Data(offset, bytes) if bytes.is_empty() || offset < self.received => {}
+            Frame::Data(offset, bytes) if offset - self.passed_on < WINDOW_BYTES_MAX => {
                 self.received += bytes.len() as u64;
                 self.waiting.push_back(bytes);
+                self.gap = None;
             }
-            Frame::Size(bytes) => self.size = Some(bytes),
-            Frame::End(_) => self.has_ended = true,
+            Frame::End(offset) if offset == self.received => self.has_ended = true,
             Frame::Close(reason) => return Err(reason),
             _ => return Err("the other member sent an unexpected frame".into()),
         }
+        self.ticks.silent = 0;
         Ok(())
     }
 
@@ -177,32 +290,56 @@ impl Receiving {
     pub fn pump(&mut self, sink: &mut impl Write) -> Result<Option<Frame>, String> {
         let before = self.passed_on;
         while let Some(next) = self.waiting.front_mut() {
-            let written = match sink.write(next) {
+            let written = match sink.write(&next[..self.ticks.allowed(next.len())]) {
                 Ok(0) => break,
                 Ok(written) => written,
                 Err(e) if e.kind() == ErrorKind::WouldBlock => break,
                 Err(e) => return Err(e.to_string()),
             };
             next.advance(written);
+            self.ticks.spend(written);
             self.passed_on += written as u64;
             self.waiting.pop_front_if(|rest| rest.is_empty());
         }
         Ok((self.passed_on > before).then_some(Frame::Ack(self.passed_on)))
     }
 
-    /// Counts a tick, and returns its frame.
-    pub fn tick(&mut self) -> Result<Frame, String> {
-        count_silence(&mut self.silence).map(|()| Frame::Ack(self.passed_on))
+    /// Counts a tick, and returns its frames. `rate` is the limit in bytes a second.
+    pub fn tick(&mut self, rate: Option<u64>) -> Result<Vec<Frame>, String> {
+        self.ticks.count(rate)?;
+        let is_due = self.gap.is_some_and(|ticks| ticks % TICKS_PER_SECOND == 0);
+        self.gap = self.gap.map(|ticks| ticks + 1);
+        let resend = is_due.then_some(Frame::Resend(self.received));
+        Ok([Frame::Ack(self.passed_on)]
+            .into_iter()
+            .chain(resend)
+            .collect())
+    }
+
+    /// The bytes that are here, and about how many there will be without WAL, once that is known.
+    #[must_use]
+    pub fn extent(&self) -> Option<(u64, u64)> {
+        self.size.map(|size| (self.passed_on, size))
     }
 
     /// How far the copy is, for a user. Its size lacks WAL and later growth, so it may be passed.
     #[must_use]
     pub fn progress(&self) -> String {
         let here = self.passed_on >> 20;
-        match self.size.map(|size| (size >> 20).max(here)) {
-            Some(all) => format!("{here} of about {all} MB of a new copy are here"),
-            None => format!("{here} MB of a new copy are here"),
+        let Some(size) = self.size else {
+            return format!("{here} MB of a new copy are here");
+        };
+        let all = (size >> 20).max(here);
+        let progress = format!("{here} of about {all} MB of a new copy are here");
+        if here == 0 || here == all {
+            return progress;
         }
+        let left = match (all - here) * self.ticks.all / here / TICKS_PER_SECOND {
+            seconds @ ..120 => format!("{seconds} s"),
+            seconds @ ..7200 => format!("{} min", seconds / 60),
+            seconds => format!("{:.1} h", seconds as f64 / 3600.0),
+        };
+        format!("{progress}, and the rest takes about {left}")
     }
 
     /// Whether the last byte was passed on.
@@ -213,62 +350,5 @@ impl Receiving {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn over_the_wire(frame: &Frame) -> Frame {
-        let bytes = frame.encode(9);
-        assert!(
-            Side::of(&bytes) == Some(Side::Transfer) && Frame::decode(bytes.slice(..17)).is_none()
-        );
-        let (transfer, frame) = Frame::decode(bytes).unwrap();
-        assert_eq!(transfer, 9);
-        frame
-    }
-
-    #[test]
-    fn a_slow_receiver_gets_all_bytes_and_holds_the_sender_back() {
-        let data: Vec<u8> = (0..3_000_000_u32).map(|i| (i % 251) as u8).collect();
-        let (mut source, mut sink) = (&data[..], vec![0; data.len()]);
-        let (mut sending, mut receiving) = (Sending::default(), Receiving::default());
-        for mut room in sink.chunks_mut(50_000) {
-            assert!(!receiving.is_done());
-            let mut frames = vec![sending.tick().unwrap()];
-            sending.pump(&mut source, &mut frames).unwrap();
-            assert!(sending.sent - receiving.passed_on <= WINDOW_BYTES + CHUNK_BYTES as u64);
-            for frame in &frames {
-                receiving.take(over_the_wire(frame)).unwrap();
-            }
-            let ack = receiving.pump(&mut room).unwrap().unwrap();
-            sending.take(over_the_wire(&ack)).unwrap();
-        }
-        assert!(receiving.is_done() && sink == data);
-    }
-
-    #[test]
-    fn progress_has_a_total_if_the_sender_tells_it_and_never_passes_it() {
-        let mut receiving = Receiving {
-            passed_on: 3 << 20,
-            ..Receiving::default()
-        };
-        assert!(receiving.progress().starts_with("3 MB of"));
-        for (size, text) in [(40, "3 of about 40 MB"), (2, "3 of about 3 MB")] {
-            let frame = over_the_wire(&Frame::Size(size << 20));
-            receiving.take(frame).unwrap();
-            assert!(receiving.progress().starts_with(text));
-        }
-    }
-
-    #[test]
-    fn a_lost_frame_or_silence_ends_the_transfer() {
-        let (mut sending, mut receiving) = (Sending::default(), Receiving::default());
-        sending.pump(&mut &b"lost"[..], &mut Vec::new()).unwrap();
-        let next = sending.tick().unwrap();
-        assert!(receiving.take(next).unwrap_err().contains("lost"));
-        assert!((0..SILENCE_TICKS).all(|_| receiving.tick().is_ok()));
-        assert!(receiving.tick().is_err());
-        assert!(sending.take(Frame::Ack(5)).is_err());
-        let close = over_the_wire(&Frame::Close("why".into()));
-        assert_eq!(sending.take(close), Err("why".into()));
-    }
-}
+#[path = "tests/transfer.rs"]
+mod tests;

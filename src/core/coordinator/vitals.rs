@@ -36,6 +36,8 @@ const FIRST_BYTE: u8 = Side::Vitals as u8;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// What a member has said counts for so long.
 const VALIDITY: Duration = Duration::from_secs(3);
+/// The copy that a member has given holds the log for so long after that member's last word.
+const COPY_VALIDITY: Duration = Duration::from_secs(600);
 /// A member that is further behind gets no leadership for its priority.
 const LAG_MAX: Duration = Duration::from_secs(1);
 
@@ -64,6 +66,8 @@ pub struct Vitals {
     pub max_prepared: Option<u32>,
     /// What its clock shows, as a `TimestampTz`. It is read after the time of the tick.
     pub clock: Option<i64>,
+    /// The GID after which a copy that it has given needs the log. It is told only with a clock.
+    pub copy: Option<Gid>,
 }
 
 impl Vitals {
@@ -113,6 +117,7 @@ impl Frame {
         if let Some(time) = v.clock {
             out.put_i64_le(time);
             self.other_clocks.put(&mut out);
+            v.copy.iter().for_each(|gid| gid.put(&mut out));
         }
         out.into()
     }
@@ -124,6 +129,7 @@ impl Frame {
             vitals: Vitals {
                 max_prepared: None,
                 clock: None,
+                copy: None,
                 state: GroupState::from_u32(bytes.try_get_u8().ok()?.into())?,
                 role: MemberRole::from_u8(bytes.try_get_u8().ok()?)?,
                 priority: bytes.try_get_u16_le().ok()?,
@@ -142,7 +148,9 @@ impl Frame {
         };
         frame.vitals.max_prepared = bytes.try_get_u32_le().ok().filter(|max| *max != u32::MAX);
         frame.vitals.clock = bytes.try_get_i64_le().ok();
-        frame.other_clocks = Codec::get(&mut &bytes[..]).unwrap_or_default();
+        let rest = &mut &bytes[..];
+        frame.other_clocks = Codec::get(rest).unwrap_or_default();
+        frame.vitals.copy = Codec::get(rest);
         Some(frame)
     }
 }
@@ -205,6 +213,15 @@ impl Monitor {
             .values()
             .filter_map(|peer| peer.frame.vitals.max_prepared)
             .min()
+    }
+
+    /// The lowest GID after which the copy of any member needs the log. Any member may lead when it
+    /// joins.
+    #[must_use]
+    pub fn copy(&self, now: Time) -> Option<Gid> {
+        let heard = self.heard.values().filter(|p| now - p.at < COPY_VALIDITY);
+        let others = heard.filter_map(|peer| peer.frame.vitals.copy);
+        others.chain(self.own.copy).min()
     }
 
     /// What time it can be, in a group of so many `members`.
@@ -322,7 +339,8 @@ impl Monitor {
     ) -> Vec<(MemberId, Bytes)> {
         // Origins pace their commits by these frames.
         let is_behind = self.history.lag(own.committed, now) >= pace::LAG_MIN;
-        if is_behind || (own.state, own.priority) != (self.own.state, self.own.priority) {
+        let news = |vitals: Vitals| (vitals.state, vitals.priority, vitals.copy);
+        if is_behind || news(own) != news(self.own) {
             self.told.clear();
         }
         self.writers.tick(now);

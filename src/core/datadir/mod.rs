@@ -1,6 +1,7 @@
 //! Files of Postgres-R in the data directory. See `README.md`.
 
 pub mod auto_conf;
+pub mod comparisons;
 pub mod configuration;
 pub mod crashes;
 pub mod database_list;

@@ -104,6 +104,18 @@ impl Need {
     }
 }
 
+/// The free bytes on the file systems of these folders together. `None` if one does not tell.
+#[must_use]
+pub fn free_bytes(folders: &[PathBuf]) -> Option<u64> {
+    let free = |folder: &PathBuf| {
+        let system = statvfs(folder).ok().filter(|system| system.blocks() != 0)?;
+        let bytes = (system.blocks_available()).saturating_mul(system.fragment_size());
+        Some((fs::metadata(folder).ok()?.dev(), bytes))
+    };
+    let by_device: Option<BTreeMap<u64, u64>> = folders.iter().map(free).collect();
+    Some(by_device?.into_values().fold(0, u64::saturating_add))
+}
+
 /// Whether an error concerns only the attempt, and not the copy itself.
 fn is_inconclusive(error: Errno) -> bool {
     matches!(error, Errno::EOPNOTSUPP | Errno::EFBIG | Errno::EINTR)

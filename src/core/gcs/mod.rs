@@ -202,6 +202,41 @@ pub struct Position {
     pub term: u64,
 }
 
+/// Ends the text of an error if an entry can't be read, because the log has been cut after it.
+pub const NOT_IN_LOG: &str = "is not in the group log";
+
+/// How much of the log is kept for other servers. It is cut at the last checkpoint before that.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Retention {
+    /// Bytes that are kept at most for members that lag.
+    pub bytes: u64,
+    /// Bytes that are kept even if nobody is known to need them: a base backup may join later.
+    pub unasked_bytes: u64,
+    /// The GID of a copy that is going to join, and the bytes that are kept at most for it.
+    pub copy: Option<(Gid, u64)>,
+}
+
+impl Retention {
+    /// Keeps so many bytes for members, and half of them in any case.
+    #[must_use]
+    pub const fn of(bytes: u64) -> Retention {
+        Retention {
+            bytes,
+            unasked_bytes: bytes / 2,
+            copy: None,
+        }
+    }
+}
+
+/// Bytes of entries, without checkpoints.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LogSize {
+    /// Those in the log.
+    pub kept: u64,
+    /// Those that it has ever had, from an arbitrary starting point.
+    pub written: u64,
+}
+
 /// An engine for group communication.
 pub trait Gcs {
     /// Queues a message for the total order, and returns its id with the next number of this
@@ -224,10 +259,18 @@ pub trait Gcs {
     fn drain(&mut self, out: &mut Vec<Output>);
     /// Stores the coordinator's state after exactly the deliveries up to `seq`. `gid` is the last
     /// GID of the state. A restart replays from a checkpoint, and a new member starts from one.
-    fn checkpoint(&mut self, seq: u64, gid: Gid, state: Bytes);
+    /// Whoever needs the checkpoint also needs the log from the entry that it `refers_to`.
+    fn checkpoint(&mut self, seq: u64, gid: Gid, state: Bytes, refers_to: Option<u64>);
     /// Reports which GIDs are durable in PostgreSQL's WAL: on this member, and on all members. A
     /// restart begins at the newest checkpoint at or below `own`.
     fn stable(&mut self, own: Gid, all: Gid);
+    /// Sets how much of the log is kept for others.
+    fn retain(&mut self, retention: Retention);
+    /// How long the log is.
+    fn log_size(&self) -> LogSize;
+    /// Whether deliveries wait in the log from now on. That holds only while this member follows a
+    /// leader, because one that leads or wants to lead needs them.
+    fn pause(&mut self, pauses: bool);
     /// Asks the group to remove a member, for STOP REPLICATION or by an administrator.
     fn remove(&mut self, member: MemberId);
     /// If this member leads, lets one of these members lead instead, as soon as one is in step. To

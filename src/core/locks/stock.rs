@@ -10,19 +10,19 @@ use super::ahead::Values;
 use super::key::{Key, Space};
 use crate::codec::fields;
 use crate::ids::Gid;
-use crate::limits::SEQUENCE_STOCKS_MAX;
 use crate::sequence::Range;
 
 /// Stands in a request for values in place of the slot of a session: they are for the home.
 pub const FOR_HOME: u32 = u32::MAX;
 
-const WAYS: usize = 8;
+/// If all cells are in use, the least recently used one of so many gives way.
+const CANDIDATES: usize = 8;
 
 /// The unused values of one sequence.
 #[derive(Clone, Copy, Default, Debug)]
 #[repr(C)]
 pub(super) struct Stock {
-    /// The sequence; [`Space::DEFAULT`] while the cell is free.
+    /// The sequence.
     space: Space,
     /// Epoch in which this member, as the home, knows how many values are used; 0 for none.
     epoch: u64,
@@ -34,7 +34,7 @@ pub(super) struct Stock {
     next: i64,
     step: i64,
     count: u64,
-    /// `Stocks::clock` at the last use.
+    /// `StockHead::clock` at the last use.
     used: u64,
 }
 
@@ -84,46 +84,137 @@ fields!(Stock {
     used
 });
 
-/// The stocks of all sequences. One that is not used for long gives way, which leaves a gap.
-#[derive(Debug)]
+/// The part of [`Stocks`] that has a fixed size.
+#[derive(Debug, Default)]
 #[repr(C)]
-pub struct Stocks {
+pub struct StockHead {
     clock: u64,
     /// GID of the last setval or restart of any sequence.
     last_set: Gid,
-    cells: [Stock; SEQUENCE_STOCKS_MAX],
+    /// Number of cells in use. They are the first ones.
+    used: usize,
+    /// The first candidate to give way.
+    hand: usize,
 }
 
-impl Default for Stocks {
-    fn default() -> Stocks {
+/// A stock, and the next one with the same hash.
+#[derive(Clone, Copy, Default, Debug)]
+#[repr(C)]
+pub struct StockCell {
+    stock: Stock,
+    /// Number of a cell, from 1; 0 for none.
+    chained: u32,
+}
+
+/// The stocks of all sequences. If there are more than cells, one that is not used for long gives
+/// way, which leaves a gap. Memory of cells that were never needed is not touched.
+#[derive(Debug)]
+pub struct Stocks<'a> {
+    /// The part of a fixed size.
+    pub head: &'a mut StockHead,
+    /// Number of the first cell for each hash. The length is a power of two.
+    pub chains: &'a mut [u32],
+    /// The cells.
+    pub cells: &'a mut [StockCell],
+}
+
+/// Memory for [`Stocks`] that no other process shares.
+#[derive(Debug)]
+pub struct OwnStocks(StockHead, Vec<u32>, Vec<StockCell>);
+
+impl OwnStocks {
+    /// Room for so many sequences.
+    #[must_use]
+    pub fn new(cells: usize) -> OwnStocks {
+        let chains = vec![0; (cells / 2).next_power_of_two()];
+        OwnStocks(
+            StockHead::default(),
+            chains,
+            vec![StockCell::default(); cells],
+        )
+    }
+
+    /// The stocks in this memory.
+    pub fn stocks(&mut self) -> Stocks<'_> {
         Stocks {
-            clock: 0,
-            last_set: Gid::ZERO,
-            cells: [Stock::default(); SEQUENCE_STOCKS_MAX],
+            head: &mut self.0,
+            chains: &mut self.1,
+            cells: &mut self.2,
         }
     }
 }
 
-impl Stocks {
-    fn ways(&mut self, space: Space) -> &mut [Stock] {
-        let first = Key::whole(space).bucket(SEQUENCE_STOCKS_MAX / WAYS) * WAYS;
-        &mut self.cells[first..first + WAYS]
+impl Stocks<'_> {
+    fn bucket(&self, space: Space) -> usize {
+        Key::whole(space).bucket(self.chains.len())
+    }
+
+    /// The places of the cells that have the hash of a sequence.
+    fn chain(&self, space: Space) -> impl Iterator<Item = usize> {
+        let place = |number: u32| (number as usize).checked_sub(1);
+        let first = place(self.chains[self.bucket(space)]);
+        std::iter::successors(first, move |at| place(self.cells[*at].chained))
+    }
+
+    fn find(&self, space: Space) -> Option<usize> {
+        (self.chain(space)).find(|at| self.cells[*at].stock.space == space)
+    }
+
+    fn link(&mut self, at: usize, stock: Stock) {
+        let bucket = self.bucket(stock.space);
+        let chained = std::mem::replace(&mut self.chains[bucket], at as u32 + 1);
+        self.cells[at] = StockCell { stock, chained };
+    }
+
+    /// The place for another stock.
+    fn vacate(&mut self) -> usize {
+        let (hand, cells) = (self.head.hand, self.cells.len());
+        if self.head.used < cells {
+            self.head.used += 1;
+            return self.head.used - 1;
+        }
+        self.head.hand = (hand + CANDIDATES) % cells;
+        let candidates = (hand..hand + CANDIDATES).map(|at| at % cells);
+        let oldest = candidates.min_by_key(|at| self.cells[*at].stock.used);
+        let at = oldest.expect("there are candidates");
+        let StockCell { stock, chained } = self.cells[at];
+        let before = (self.chain(stock.space)).find(|c| self.cells[*c].chained as usize == at + 1);
+        match before {
+            Some(before) => self.cells[before].chained = chained,
+            None => self.chains[self.bucket(stock.space)] = chained,
+        }
+        at
     }
 
     fn cell(&mut self, space: Space) -> &mut Stock {
-        self.clock += 1;
-        let used = self.clock;
-        let own_or_oldest =
-            (self.ways(space).iter_mut()).min_by_key(|c| (c.space != space, c.used));
-        let cell = own_or_oldest.expect("a bucket has cells");
-        if cell.space != space {
-            *cell = Stock {
+        let at = self.find(space).unwrap_or_else(|| {
+            let at = self.vacate();
+            let stock = Stock {
                 space,
                 ..Stock::default()
             };
+            self.link(at, stock);
+            at
+        });
+        self.head.clock += 1;
+        let stock = &mut self.cells[at].stock;
+        stock.used = self.head.clock;
+        stock
+    }
+
+    /// Keeps only the stocks for which `stays` holds.
+    fn retain(&mut self, stays: impl Fn(&Stock) -> bool) {
+        let used = std::mem::take(&mut self.head.used);
+        for at in 0..used {
+            self.chains[self.bucket(self.cells[at].stock.space)] = 0;
         }
-        cell.used = used;
-        cell
+        for at in 0..used {
+            let stock = self.cells[at].stock;
+            if stays(&stock) {
+                let free = self.vacate();
+                self.link(free, stock);
+            }
+        }
     }
 
     /// Adds the values that the request with this GID has made durable.
@@ -147,38 +238,34 @@ impl Stocks {
 
     /// Drops the values of a sequence that was set at this GID.
     pub fn set(&mut self, space: Space, gid: Gid) {
-        self.last_set = self.last_set.max(gid);
+        self.head.last_set = self.head.last_set.max(gid);
         let cell = self.cell(space);
         (cell.since, cell.until, cell.step, cell.count) = (gid, gid, 0, 0);
     }
 
     /// Drops everything. Called when a new group begins, whose first GID is 1.
     pub fn clear(&mut self) {
-        self.last_set = Gid::ZERO;
-        self.cells.fill(Stock::default());
+        self.head.last_set = Gid::ZERO;
+        self.retain(|_| false);
     }
 
     /// Drops the values of a database, whose number a new one gets.
     pub fn forget_database(&mut self, database: u32) {
-        let cells = self
-            .cells
-            .iter_mut()
-            .filter(|cell| cell.space.1 == database);
-        cells.for_each(|cell| *cell = Stock::default());
+        self.retain(|stock| stock.space.1 != database);
     }
 
     /// The GID that a home must show before it answers a session of this member.
     #[must_use]
     pub fn last_set(&self) -> Gid {
-        self.last_set
+        self.head.last_set
     }
 
     /// Whether a setval may have ended the run of these values. They were drawn when
     /// [`Stocks::last_set`] was `last_set`.
-    pub fn may_be_set(&mut self, values: &Values, last_set: Gid) -> bool {
-        let is_same_run =
-            |cell: &Stock| cell.space == values.sequence && cell.since <= values.since;
-        self.last_set > last_set && !self.ways(values.sequence).iter().any(is_same_run)
+    #[must_use]
+    pub fn may_be_set(&self, values: &Values, last_set: Gid) -> bool {
+        let is_same_run = |at: usize| self.cells[at].stock.since <= values.since;
+        self.head.last_set > last_set && !self.find(values.sequence).is_some_and(is_same_run)
     }
 
     /// Hands out the next value, if this member knows it in this epoch.
@@ -235,7 +322,9 @@ impl Stocks {
 
     /// Ends the handing out of those stocks for which `ends` holds, and returns them.
     fn end_epochs(&mut self, ends: impl Fn(&Stock) -> bool) -> impl Iterator<Item = Stock> {
-        let ending = (self.cells.iter_mut()).filter(move |cell| cell.epoch != 0 && ends(cell));
+        let all = self.cells[..self.head.used].iter_mut();
+        let all = all.map(|cell| &mut cell.stock);
+        let ending = all.filter(move |cell| cell.epoch != 0 && ends(cell));
         ending.map(|cell| {
             cell.epoch = 0;
             *cell
@@ -244,7 +333,8 @@ impl Stocks {
 
     /// The stocks that there are.
     pub(super) fn save(&self) -> Vec<Stock> {
-        Vec::from_iter(self.cells.iter().filter(|cell| cell.step != 0).copied())
+        let all = self.cells[..self.head.used].iter().map(|cell| cell.stock);
+        Vec::from_iter(all.filter(|stock| stock.step != 0))
     }
 
     /// Reverses [`Stocks::save`]. No epoch outlasts a stop.
@@ -256,8 +346,8 @@ impl Stocks {
     }
 
     /// Whether there is a stock of a sequence. This displaces no other one.
-    pub(super) fn has(&mut self, space: Space) -> bool {
-        self.ways(space).iter().any(|cell| cell.space == space)
+    pub(super) fn has(&self, space: Space) -> bool {
+        self.find(space).is_some()
     }
 
     /// The next value, if all from there to `last` are unused.

@@ -143,8 +143,6 @@ pub struct Head {
     buckets: [Bucket; BUCKETS],
     space_gids: [SpaceGids; SPACE_BUCKETS],
     loans: Loans,
-    /// Values of sequences.
-    pub stocks: Stocks,
     /// Jobs of maintenance workers.
     pub job_slots: JobSlots,
 }
@@ -167,7 +165,6 @@ impl Default for Head {
             buckets: [Bucket::default(); BUCKETS],
             space_gids: [SpaceGids::default(); SPACE_BUCKETS],
             loans: Loans::default(),
-            stocks: Stocks::default(),
             job_slots: JobSlots::default(),
         }
     }
@@ -198,6 +195,8 @@ pub struct Table<'a> {
     pub records: &'a mut [Record],
     /// The words of the filters of borrowed tables.
     pub filters: &'a mut [u64],
+    /// Values of sequences.
+    pub stocks: Stocks<'a>,
 }
 
 impl Table<'_> {
@@ -418,7 +417,7 @@ impl Table<'_> {
         let value = match self.served(space) {
             0 => return self.borrowed_values(space)?.take(),
             _ if self.is_lent(space) => return None,
-            epoch => self.head.stocks.next(space, epoch)?,
+            epoch => self.stocks.next(space, epoch)?,
         };
         self.count_use(space);
         Some(value)
@@ -723,7 +722,7 @@ impl Table<'_> {
         head.buckets.fill(Bucket::default());
         head.space_gids.fill(SpaceGids::default());
         head.loans.clear();
-        head.stocks.hand_over(|_| true);
+        self.stocks.hand_over(|_| true);
         for lists in self.lists.iter_mut() {
             *lists = Lists {
                 round: lists.round,

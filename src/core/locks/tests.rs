@@ -4,7 +4,7 @@ use super::directory::{Claim, Directory, Order};
 use super::frame::{Frame, Message, Ticket};
 use super::key::{Lock, Mode, Space};
 use super::link::Link;
-use super::stock::Stocks;
+use super::stock::OwnStocks;
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::limits::LOCK_HOMES_MAX;
 use crate::sequence::Range;
@@ -137,11 +137,38 @@ fn homes_are_bounded_and_whatever_moves_gets_a_new_epoch() {
 }
 
 #[test]
+fn no_stock_gives_way_while_a_cell_is_free() {
+    let mut memory = OwnStocks::new(100);
+    let mut stocks = memory.stocks();
+    let kept = |stocks: &super::stock::Stocks<'_>, database| {
+        (0..1000)
+            .filter(|n| stocks.has(Space(20_000 + n, database)))
+            .count()
+    };
+    (0..100).for_each(|n| stocks.set(Space(20_000 + n, n % 2), Gid(1)));
+    assert_eq!([0, 1].map(|database| kept(&stocks, database)), [50, 50]);
+    stocks.forget_database(1);
+    (0..50).for_each(|n| stocks.set(Space(20_000 + n, 2), Gid(1)));
+    assert_eq!(
+        [0, 1, 2].map(|database| kept(&stocks, database)),
+        [50, 0, 50]
+    );
+    for n in 0..1000 {
+        stocks.set(Space(20_000, 0), Gid(1));
+        stocks.set(Space(20_000 + n, 3), Gid(1));
+    }
+    assert_eq!(
+        [0, 2, 3].map(|database| kept(&stocks, database)),
+        [1, 0, 99]
+    );
+}
+
+#[test]
 fn a_successor_goes_on_without_a_gap_only_if_it_is_told() {
     let stocked = || {
-        let mut stocks = Box::<Stocks>::default();
+        let mut stocks = OwnStocks::new(8);
         for (gid, first) in [(1, 100), (2, 80)] {
-            stocks.extend(
+            stocks.stocks().extend(
                 TABLE,
                 Gid(gid),
                 Range {
@@ -153,7 +180,8 @@ fn a_successor_goes_on_without_a_gap_only_if_it_is_told() {
         }
         stocks
     };
-    let mut home = stocked();
+    let mut memory = stocked();
+    let mut home = memory.stocks();
     let start = super::stock::Cursor {
         space: TABLE,
         until: Gid(2),
@@ -164,7 +192,8 @@ fn a_successor_goes_on_without_a_gap_only_if_it_is_told() {
     let cursor = home.hand_over(|_| true).pop();
     assert_eq!(home.next(TABLE, 1), None);
     for (told, next) in [(cursor, Some(96)), (None, None)] {
-        let mut successor = stocked();
+        let mut memory = stocked();
+        let mut successor = memory.stocks();
         successor.take_over(TABLE, 2, told, Gid(2));
         assert_eq!(successor.next(TABLE, 2), next);
     }

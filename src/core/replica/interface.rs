@@ -1,6 +1,7 @@
 //! What goes into a replica, and what comes out.
 
 use crate::changeset::fragment::FragmentsOf;
+use crate::coordinator::retention::Space as DiskSpace;
 use crate::coordinator::vitals::{Time, Vitals};
 use crate::coordinator::{self, Outcome, RecoveryAction, Stats};
 use crate::gcs::egcs::kind::ByLibrary;
@@ -44,7 +45,7 @@ pub enum Event {
     Frame(Side, MemberId, Bytes),
     /// A connection with another member has been opened.
     Connected,
-    /// A helper could not apply this GID, because a disk is full.
+    /// A helper could not apply this GID, for lack of disk space or memory.
     NoRoom(Gid),
     /// An administrator wants this member to lead.
     SetLeader(MemberId),
@@ -71,6 +72,8 @@ pub struct Condition {
     pub join_timeout: Option<Duration>,
     /// `replication_idle_transaction_log_size`.
     pub idle_log_bytes: Option<u64>,
+    /// The room for its log, once that is known.
+    pub space: Option<DiskSpace>,
     /// `replication_drain`.
     pub drains: bool,
     /// Whether homes stay where they are, however their relations are used.
@@ -173,6 +176,8 @@ pub enum Effect {
     Cancel(Request),
     /// Aborts this transaction if it is idle, because it keeps too much of the log.
     AbortIdle(FragmentsOf),
+    /// See [`coordinator::Effect::DroppedForRoom`].
+    DroppedForRoom(FragmentsOf),
     /// A SERIALIZABLE transaction has searched this relation; see
     /// [`coordinator::Effect::Searched`].
     Searched(u32, Detail),

@@ -128,6 +128,7 @@ impl<S: Server> Replica<S> {
             effects.append(&mut self.core_effects);
         }
         self.core_effects = effects;
+        gcs.pause(self.core.has_backlog());
     }
 
     /// Passes an effect of the coordinator to the parts that it concerns.
@@ -177,6 +178,7 @@ impl<S: Server> Replica<S> {
             Core::Searched { relation, detail } => Effect::Searched(relation, detail),
             Core::Swap(seq, from, content) => Effect::Swap(seq, from, content),
             Core::LoginsChange(gid) => Effect::LoginsChange(gid),
+            Core::DroppedForRoom(of) => Effect::DroppedForRoom(of),
             Core::Fail(reason, cure) => Effect::Fail(reason, cure),
         };
         out.push(effect);
@@ -190,7 +192,12 @@ impl<S: Server> Replica<S> {
                 self.core.step(sent, &mut self.core_effects);
             }
             GcsCommand::ReadBarrier(number) => gcs.read_barrier(number),
-            GcsCommand::Checkpoint { seq, gid, state } => gcs.checkpoint(seq, gid, state),
+            GcsCommand::Checkpoint {
+                seq,
+                gid,
+                state,
+                refers_to,
+            } => gcs.checkpoint(seq, gid, state, refers_to),
             GcsCommand::Stable { own, all } => gcs.stable(own, all),
             GcsCommand::Abandon => gcs.abandon(),
             GcsCommand::Remove(member) => gcs.remove(member),
@@ -255,6 +262,8 @@ impl<S: Server> Replica<S> {
             lag_bound: condition.lag_bound,
             join_timeout: condition.join_timeout,
             idle_log_bytes: condition.idle_log_bytes,
+            space: condition.space,
+            log_size: gcs.log_size(),
             may_lag: self.locks.directory().mode().sheds_slow_members(),
             drain: condition.drains.then(|| self.locks.has_yielded()),
         };
@@ -287,6 +296,10 @@ impl<S: Server> Replica<S> {
             }
             Duty::Remember(others) => Effect::Remember(others),
             Duty::AbortIdle(of) => Effect::AbortIdle(of),
+            Duty::Retain(retention) => return gcs.retain(retention),
+            Duty::EndForRoom(first) => {
+                return self.step_core(coordinator::Event::NoRoomFor(first), gcs, out);
+            }
             Duty::Fail(reason) => Effect::GiveUp(reason),
         };
         out.push(effect);

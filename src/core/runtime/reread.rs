@@ -1,6 +1,7 @@
 //! Reads delivered messages from the group log again. These are changesets that waited for a helper
 //! and had no room in memory.
 
+use crate::gcs::NOT_IN_LOG;
 use crate::gcs::egcs::disk::FileDisk;
 use crate::gcs::egcs::log::{EntryKind, Record};
 use crate::gcs::egcs::reader::{DiskReader, RecordPosition};
@@ -92,7 +93,7 @@ impl Reread {
                 return Ok(data.clone());
             }
         }
-        let what = format!("entry {index} is not in the group log");
+        let what = format!("entry {index} {NOT_IN_LOG}");
         Err(io::Error::new(io::ErrorKind::NotFound, what))
     }
 

@@ -34,7 +34,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// Folder of the log, in the directory of a member.
-const LOG_DIR: &str = "log";
+pub const LOG_DIR: &str = "log";
 
 /// Configuration of a member's server.
 #[derive(Clone)]

@@ -1,6 +1,5 @@
 //! The rules and data structures of a session that need no PostgreSQL. See `README.md`.
 
-pub mod budget;
 pub mod demand;
 pub mod loan_policy;
 pub mod oid_share;

@@ -222,6 +222,12 @@ pub struct Reports {
     pub online_as: AtomicU32,
     /// Whether this server's disks take writes.
     pub disks: Disks,
+    /// The GID that a helper has last failed to apply for lack of a resource.
+    pub lacking_gid: AtomicU64,
+    /// What it has lacked.
+    pub lack: Text,
+    /// The size of the group log, for the statistics view.
+    pub log: super::health::LogReport,
     /// Health of the members, for the statistics view.
     pub health: HealthTable,
     /// Members, for the statistics view.

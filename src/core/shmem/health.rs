@@ -2,6 +2,7 @@
 
 use super::members::Words;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
+use crate::gcs::Retention;
 use crate::group_state::GroupState;
 use crate::ids::MemberId;
 use crate::limits::MEMBERS_MAX;
@@ -20,6 +21,35 @@ pub struct Disks {
     pub probe_took: AtomicU64,
     /// The group log, or a helper that has found no room. Written by the coordinator.
     pub work_since: AtomicU64,
+    /// Free bytes on the disk of the group log, plus 1. Written by the probing thread.
+    pub log_free: AtomicU64,
+    /// Bytes of this server's data, plus 1. Written by the thread that tends the log.
+    pub data_bytes: AtomicU64,
+}
+
+/// The row of `pg_stat_replication_log`. Written by the coordinator.
+#[repr(C)]
+#[derive(Debug, Default)]
+pub struct LogReport {
+    /// Bytes of the entries in the group log.
+    pub bytes: AtomicU64,
+    /// Those that are kept for a member that is away; 0 until that is known.
+    pub keep_bytes: AtomicU64,
+    /// Those that it gains in a second.
+    pub rate: AtomicU64,
+    /// The GID after which a copy needs it, plus 1.
+    pub copy: AtomicU64,
+}
+
+impl LogReport {
+    /// Sets all fields.
+    pub fn set(&self, bytes: u64, keep: Retention, rate: u64) {
+        let copy = keep.copy.map_or(0, |(gid, _)| gid.0 + 1);
+        self.bytes.store(bytes, Ordering::Relaxed);
+        self.keep_bytes.store(keep.bytes, Ordering::Relaxed);
+        self.rate.store(rate, Ordering::Relaxed);
+        self.copy.store(copy, Ordering::Relaxed);
+    }
 }
 
 impl Disks {

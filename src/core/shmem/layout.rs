@@ -9,8 +9,11 @@ use super::ranges::RangeReply;
 use super::slot_no::SlotNo;
 use super::sync::{AtomicU32, AtomicU64};
 use super::watchers::Watched;
-use crate::limits::{HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
+use crate::limits::{
+    HELPER_SMALL_MAX, LOCK_BYTES_PER_STOCK, POOL_BLOCK_BYTES, SEQUENCE_STOCKS_MIN,
+};
 use crate::locks::lock_state::BackendLockState;
+use crate::locks::stock::{StockCell, StockHead, Stocks};
 use crate::locks::table::{Head, Lists, Record, Table};
 use std::mem::{align_of, size_of};
 
@@ -96,6 +99,9 @@ pub struct ProcSlot {
     /// Ticket of a transaction that was told to give way but stays. It has passed certification,
     /// and its session would lose local effects. Written by the process (relaxed).
     pub stays_ticket: AtomicU64,
+    /// Ticket of the last transaction whose fragments the group has dropped for lack of room.
+    /// Written by the coordinator.
+    pub no_room_ticket: AtomicU64,
     /// Number of the database of the fragments that the process sends.
     pub database: AtomicU32,
     /// For a background worker that runs on one member only, and for a process that it has started:
@@ -198,6 +204,15 @@ impl Shape {
         (self.lock_records as usize / 16).next_power_of_two()
     }
 
+    fn stock_cells(self) -> usize {
+        let bytes = self.lock_records as usize * size_of::<Record>();
+        SEQUENCE_STOCKS_MIN.max(bytes / LOCK_BYTES_PER_STOCK)
+    }
+
+    fn stock_chains(self) -> usize {
+        (self.stock_cells() / 4).next_power_of_two()
+    }
+
     /// Only a table that is smaller than any server's has less than all.
     fn filter_words(self) -> usize {
         crate::limits::FILTER_WORDS_MAX.min(self.lock_records as usize * 512)
@@ -227,6 +242,9 @@ impl Shape {
             size_of::<u32>() * self.lock_chains(),
             size_of::<Record>() * self.lock_records as usize,
             size_of::<u64>() * self.filter_words(),
+            size_of::<StockHead>(),
+            size_of::<u32>() * self.stock_chains(),
+            size_of::<StockCell>() * self.stock_cells(),
         ]
         .map(|size| place(size, 8));
         let answers = place(size_of::<Answers>(), align_of::<Answers>());
@@ -262,8 +280,8 @@ struct Offsets {
     dirty: usize,
     lists: usize,
     meta: usize,
-    /// The five parts of a [`Table`].
-    locks: [usize; 5],
+    /// The five parts of a [`Table`], and the three of its stocks.
+    locks: [usize; 8],
     answers: usize,
     data: usize,
     end: usize,
@@ -381,7 +399,7 @@ impl Shared {
         use std::slice::from_raw_parts_mut as slice;
         // SAFETY: `offsets` places the parts apart from each other; the caller's promise.
         unsafe {
-            let [head, lists, chains, records, filters] =
+            let [head, lists, chains, records, filters, stocks @ ..] =
                 self.offsets.locks.map(|at| self.base.add(at));
             Table {
                 head: &mut *head.cast(),
@@ -389,6 +407,11 @@ impl Shared {
                 chains: slice(chains.cast(), self.shape.lock_chains()),
                 records: slice(records.cast(), self.shape.lock_records as usize),
                 filters: slice(filters.cast(), self.shape.filter_words()),
+                stocks: Stocks {
+                    head: &mut *stocks[0].cast(),
+                    chains: slice(stocks[1].cast(), self.shape.stock_chains()),
+                    cells: slice(stocks[2].cast(), self.shape.stock_cells()),
+                },
             }
         }
     }

@@ -9,6 +9,8 @@ use crate::ids::Gid;
 
 /// Number of sums.
 pub const GROUPS: usize = 16;
+/// One bit for each of them.
+pub const ALL_GROUPS: u32 = (1 << GROUPS) - 1;
 
 /// What was added to the hashes of the tables in each group.
 pub type Sums = [u64; GROUPS];
@@ -82,7 +84,7 @@ impl RowHashes {
 
     /// Notes that all tables are to be read.
     pub fn want_all(&self) {
-        self.unread.store((1 << GROUPS) - 1, Ordering::Relaxed);
+        self.unread.store(ALL_GROUPS, Ordering::Relaxed);
     }
 
     /// Whether any table is to be read.

@@ -29,7 +29,22 @@ struct View {
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 12] = [
+const VIEWS: [View; 14] = [
+    View {
+        name: c"pg_stat_replication_log",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_log AS
+            SELECT * FROM pg_catalog.pg_stat_get_replication_log()",
+        since: Release::V0_6,
+    },
+    View {
+        name: c"pg_stat_replication_comparisons",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_comparisons AS
+            SELECT c.oid AS relid, n.nspname AS schemaname, c.relname, s.last_compared, s.was_equal
+            FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+            LEFT JOIN pg_catalog.pg_stat_get_replication_comparisons() s ON s.relid = c.oid
+            WHERE (c.oid >= 16384 OR c.oid = 2613) AND c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND c.relispopulated",
+        since: Release::V0_6,
+    },
     // Its functions need the rights that `pg_file_settings` and the files themselves need.
     View {
         name: c"pg_replication_settings",
@@ -124,7 +139,21 @@ struct Function {
     since: Release,
 }
 
-const FUNCTIONS: [Function; 13] = [
+const FUNCTIONS: [Function; 15] = [
+    Function {
+        name: "pg_stat_get_replication_log",
+        arguments: "",
+        rest: "RETURNS TABLE (log_bytes int8, keep_bytes int8, bytes_per_second int8,
+            max_absence_seconds float8, copy_gid int8) VOLATILE PARALLEL RESTRICTED ROWS 1",
+        since: Release::V0_6,
+    },
+    Function {
+        name: "pg_stat_get_replication_comparisons",
+        arguments: "",
+        rest: "RETURNS TABLE (relid oid, last_compared timestamptz, was_equal bool)
+            VOLATILE PARALLEL RESTRICTED ROWS 100",
+        since: Release::V0_6,
+    },
     Function {
         name: "pg_replication_check_ssl",
         arguments: "",

@@ -57,6 +57,10 @@ impl PgHost {
             Effect::Signal { pid, terminates } => Postgres(self.shared).signal(pid, terminates),
             Effect::Cancel(request) => cancels::serve(&request),
             Effect::AbortIdle(of) => self.abort(SlotNo(of.worker), of.ticket, Cause::LOG),
+            Effect::DroppedForRoom(of) => {
+                let slot = self.shared.slot(SlotNo(of.worker));
+                slot.no_room_ticket.store(of.ticket, Ordering::SeqCst);
+            }
             Effect::Searched(relation, detail) => {
                 let now = shmem::order().shown();
                 shmem::sessions().search_hints.want(relation, detail, now);

@@ -3,6 +3,7 @@
 use super::PgHost;
 use crate::member::resync::has_crashed_on;
 use crate::pg::{guard, shmem};
+use crate::process::disks;
 use pgr_core::codec::Codec;
 use pgr_core::coordinator::{Event, Failure};
 use pgr_core::datadir::crashes::CRASHES_MAX;
@@ -226,7 +227,8 @@ impl PgHost {
             ToCoordinator::HelperFailed { gid, sqlstate } => {
                 if let Some(helper) = self.helpers.number(from) {
                     let code = guard::unpack_sqlstate(sqlstate);
-                    if code == "53100" {
+                    if Failure::of(&code) == Failure::Lack {
+                        disks::note_lack(gid, &code);
                         out.push_back(replica::Event::NoRoom(gid));
                     }
                     let (failure, reason) = if has_crashed_on(gid) {

@@ -5,7 +5,7 @@
 
 use super::own_data::{OwnDataSearch, Replaceability};
 use super::transfers::{TransferEnd, Transfers};
-use crate::pg::{shmem, sys};
+use crate::pg::{elog, shmem, sys};
 use crate::process::wait::Wait;
 use pgr_core::datadir::group_file::State;
 use pgr_core::datadir::resync_files::{self, Successor, Terms};
@@ -91,24 +91,42 @@ pub fn replace_data(
 }
 
 fn receive(site: &Site, seed: &str, group: GroupId, go_on: GoOn<'_>) -> Result<(), String> {
-    let lost = |e: std::io::Error| format!("{seed}: {e}");
-    let mut guest = Guest::connect(site, seed, group, go_on).map_err(lost)?;
+    let connect = |go_on: GoOn<'_>| Guest::connect(site, seed, group, go_on);
+    let mut guest = Some(connect(go_on).map_err(|e| format!("{seed}: {e}"))?);
     let (mut transfers, mut ticked) = (Transfers::default(), Instant::now());
     transfers.take(TransferEnd::Guest(0), Gid::ZERO)?;
     loop {
         if ticked.elapsed() >= TICK {
-            ticked = Instant::now();
-            transfers.tick();
+            // An attempt to connect may take many ticks, and they count as silence.
+            while ticked.elapsed() >= TICK {
+                ticked += TICK;
+                transfers.tick();
+            }
             check(go_on, transfers.progress().as_deref())?;
         }
         transfers.pump();
         let frames = transfers.guest_frames(&|_| true);
-        let sent = frames.iter().try_for_each(|(_, frame)| guest.send(frame));
+        let sent = (guest.as_mut()).map(|guest| frames.iter().try_for_each(|(_, f)| guest.send(f)));
         if let Some(outcome) = transfers.take_outcome() {
             return outcome;
         }
-        if let Some(frame) = sent.and_then(|()| guest.receive()).map_err(lost)? {
-            transfers.frame(TransferEnd::Guest(0), frame);
+        match guest
+            .as_mut()
+            .zip(sent)
+            .map(|(guest, sent)| sent.and_then(|()| guest.receive()))
+        {
+            Some(Ok(Some(frame))) => transfers.frame(TransferEnd::Guest(0), frame),
+            Some(Ok(None)) => {}
+            Some(Err(error)) => {
+                let news = format!("replication group: the copy has lost its connection: {error}");
+                elog::log(sys::LOG, &news);
+                guest = None;
+            }
+            None => {
+                let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN);
+                wait.rest(TICK).map_err(|e| e.to_string())?;
+                guest = connect(go_on).ok();
+            }
         }
     }
 }

@@ -61,10 +61,13 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
     let before = last_change()?;
     let tablespaces = named(resync_files::tablespaces(packer.data_dir).map_err(failed)?)?;
     resync::backup_start()?;
-    let size = archive::size(packer.data_dir, &tablespaces).map_err(failed)?;
+    let size = archive::size(packer.data_dir, tablespaces.keys().copied()).map_err(failed)?;
     shmem::server().copy_sizes[of_worker() as usize].store(size, Relaxed);
     packer.data(&tablespaces).map_err(failed)?;
     latch::fail_point(c"replication-copy-send")?;
+    // The copy has all commits up to the end of the backup, and needs the group log from there on.
+    let gid = shmem::order().shown();
+    shmem::server().copy_gids[of_worker() as usize].store(gid.0 + 1, Relaxed);
     let label = resync::backup_stop()?;
     // Redo of CREATE TABLESPACE would use this server's location on the other one.
     if last_change()? != before {

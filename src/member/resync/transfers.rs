@@ -2,16 +2,28 @@
 
 use super::socket::ToProcess;
 use crate::pg::background::Background;
-use crate::pg::{backend, elog, shmem, sys};
+use crate::pg::{backend, elog, guc, shmem, slots, sys};
 use crate::process::founding;
 use bytes::Bytes;
-use pgr_core::coordinator::transfer::{Frame, Receiving, Sending};
+use pgr_core::coordinator::MemberStats;
+use pgr_core::coordinator::retention::{Holds, Taker};
+use pgr_core::coordinator::transfer::{Frame, OFFER, Receiving, Sending};
 use pgr_core::datadir::group_file::State;
+use pgr_core::datadir::{resync_files, room};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId, Oid};
 use pgr_core::limits::COPIES_MAX;
+use pgr_core::shmem::clock;
 use std::fmt;
+use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
+
+/// Why a receiver closes a transfer that has worked.
+const WHOLE: &str = "it is whole";
+/// `pgr join` has a slot whose name begins like this, while it takes its base backup.
+const JOIN_SLOT: &[u8] = b"pgr_join_";
+/// When so much of a copy has been passed on, the remains of earlier ones are gone.
+const BEGUN_BYTES: u64 = 2 << 20;
 
 /// The other end of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,15 +50,40 @@ struct Giving {
     peer: Peer,
     process: ToProcess,
     window: Sending,
+    /// Whether the connection of a guest is gone.
+    is_cut_off: bool,
 }
 
 struct Taking {
     peer: Peer,
     process: ToProcess,
     window: Receiving,
+    has_room: bool,
 }
 
 impl Taking {
+    /// Fails if the disks can't take the rest of the copy. It looks only once.
+    fn check_room(&mut self) -> Result<(), String> {
+        let begun = |(here, _): &(u64, u64)| !self.has_room && *here >= BEGUN_BYTES;
+        let Some((here, size)) = self.window.extent().filter(begun) else {
+            return Ok(());
+        };
+        self.has_room = true;
+        let data_dir = Path::new(shmem::DATA_DIR);
+        let oids = resync_files::tablespaces(data_dir).unwrap_or_default();
+        let link = |oid| data_dir.join(format!("{}/{oid}", resync_files::TABLESPACES));
+        let folders = Vec::from_iter(oids.into_iter().map(link).chain([data_dir.to_owned()]));
+        match room::free_bytes(&folders).map(|free| free.saturating_add(here)) {
+            Some(free) if free < size => Err(format!(
+                "it needs {} MB, and only {} MB are free beside the old data: add space, or stop the server, remove its data by \"find '{}' -mindepth 1 -delete\", and add it again as an empty one",
+                size >> 20,
+                free >> 20,
+                std::env::current_dir().unwrap_or_default().display()
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether the copy is whole.
     fn pump(&mut self, out: &mut Vec<Frame>) -> Result<bool, String> {
         let passed_on = self.window.pump(&mut self.process);
@@ -79,6 +116,12 @@ fn state() -> Result<State, String> {
     }
 }
 
+/// A GID that the copy in this place has, once its files are read.
+fn copy_gid(place: usize) -> Option<Gid> {
+    let stored = shmem::server().copy_gids[place].load(SeqCst);
+    stored.checked_sub(1).map(Gid)
+}
+
 /// The copies that this server gives, and the one that it takes.
 #[derive(Default)]
 pub struct Transfers {
@@ -86,6 +129,9 @@ pub struct Transfers {
     taking: Option<Taking>,
     /// How the last copy that this member took has ended.
     outcome: Option<Result<(), String>>,
+    holds: Holds,
+    /// While `pgr join` takes a base backup: the GID when it began.
+    backup: Option<Gid>,
     frames: Vec<(MemberId, Bytes)>,
     guest_frames: Vec<(u64, Bytes)>,
 }
@@ -105,18 +151,17 @@ impl Transfers {
             peer,
             process: ToProcess::start(Background::Receiver, 0)?,
             window: Receiving::default(),
+            has_room: false,
         });
         self.send(peer, &Frame::Request(gid));
+        self.send(peer, &OFFER);
         Ok(())
     }
 
     /// Ends the copy that this member takes, if there is one.
     pub fn end_taking(&mut self, outcome: Result<(), String>) {
         if let Some(Taking { peer, .. }) = self.taking.take() {
-            let reason = outcome
-                .clone()
-                .err()
-                .unwrap_or_else(|| "it is whole".into());
+            let reason = outcome.clone().err().unwrap_or_else(|| WHOLE.into());
             self.send(peer, &Frame::Close(reason));
             self.outcome = Some(outcome);
         }
@@ -139,19 +184,24 @@ impl Transfers {
         match peer.0 {
             // Members take turns, so an earlier one has given up.
             TransferEnd::Member(_) => self.end_givings(
-                |end| matches!(end, TransferEnd::Member(_)),
+                |giving| matches!(giving.peer.0, TransferEnd::Member(_)),
                 "another request has come",
             ),
             TransferEnd::Guest(_) => drop(state()?),
+        }
+        if self.giving.iter().all(Option::is_some) {
+            self.end_givings(|giving| giving.is_cut_off, "the connection was lost");
         }
         let place = self.giving.iter().position(Option::is_none);
         let place =
             place.ok_or_else(|| format!("the other member gives {COPIES_MAX} copies already"))?;
         shmem::server().copy_sizes[place].store(0, SeqCst);
+        shmem::server().copy_gids[place].store(0, SeqCst);
         self.giving[place] = Some(Giving {
             peer,
             process: ToProcess::start(Background::Sender, place as u32)?,
             window: Sending::default(),
+            is_cut_off: false,
         });
         elog::log(
             sys::LOG,
@@ -160,19 +210,31 @@ impl Transfers {
         Ok(())
     }
 
-    fn end_givings(&mut self, is_meant: impl Fn(TransferEnd) -> bool, reason: &str) {
+    fn end_givings(&mut self, is_meant: impl Fn(&Giving) -> bool, reason: &str) {
         for place in 0..COPIES_MAX {
-            if self.giving[place]
-                .as_ref()
-                .is_some_and(|giving| is_meant(giving.peer.0))
-            {
+            if self.giving[place].as_ref().is_some_and(&is_meant) {
                 self.end_giving(place, reason.into());
             }
         }
     }
 
     fn end_giving(&mut self, place: usize, reason: String) {
-        if let Some(Giving { peer, .. }) = self.giving[place].take() {
+        if let Some(Giving {
+            peer,
+            window,
+            is_cut_off,
+            ..
+        }) = self.giving[place].take()
+        {
+            // The last word of a guest may have been lost with its connection.
+            let is_whole = reason == WHOLE || is_cut_off && window.has_ended();
+            if let Some(gid) = copy_gid(place).filter(|_| is_whole) {
+                let taker = match peer.0 {
+                    TransferEnd::Member(member) => Taker::Member(member),
+                    TransferEnd::Guest(_) => Taker::Newcomer,
+                };
+                self.holds.add(gid, taker);
+            }
             let news = format!(
                 "replication group: the copy for {} has ended: {reason}",
                 peer.0
@@ -218,12 +280,16 @@ impl Transfers {
             return;
         };
         let peer = (from, transfer);
-        if let Some(place) = self
-            .giving
-            .iter()
-            .position(|g| g.as_ref().is_some_and(|g| g.peer == peer))
-        {
-            return self.with_giving(place, |giving, _| giving.window.take(frame));
+        // A guest that has lost its connection goes on with another one.
+        let is_same = |giving: &Giving| match (giving.peer.0, from) {
+            (TransferEnd::Guest(_), TransferEnd::Guest(_)) => giving.peer.1 == transfer,
+            _ => giving.peer == peer,
+        };
+        if let Some(place) = (self.giving.iter()).position(|g| g.as_ref().is_some_and(is_same)) {
+            return self.with_giving(place, |giving, _| {
+                (giving.peer, giving.is_cut_off) = (peer, false);
+                giving.window.take(frame, clock::now())
+            });
         }
         if self.taking.as_ref().is_some_and(|t| t.peer == peer) {
             return self.with_taking(|taking, _| taking.window.take(frame).map(|()| false));
@@ -245,25 +311,44 @@ impl Transfers {
 
     /// Counts a tick.
     pub fn tick(&mut self) {
+        let rate = guc::copy_max_rate();
         for place in 0..COPIES_MAX {
             self.with_giving(place, |giving, out| {
                 let size = shmem::server().copy_sizes[place].load(SeqCst);
                 out.extend((size > 0).then_some(Frame::Size(size)));
-                giving.window.tick().map(|frame| out.push(frame))
+                giving.window.tick(rate).map(|frame| out.push(frame))
             });
         }
         self.with_taking(|taking, out| {
-            out.push(taking.window.tick()?);
+            taking.check_room()?;
+            out.extend(taking.window.tick(rate)?);
             Ok(false)
         });
     }
 
-    /// Takes out the frames for connections of guests, and ends the copies of those that are gone.
+    /// Counts a tick. Returns the lowest GID after which a copy of this server needs the group log.
+    pub fn hold_log(&mut self, members: &[MemberStats]) -> Option<Gid> {
+        self.holds.tick(members);
+        let is_of_join = |slot: &slots::LocalSlot| slot.name.as_bytes().starts_with(JOIN_SLOT);
+        if slots::all().iter().any(is_of_join) {
+            self.backup.get_or_insert_with(|| shmem::order().shown());
+        } else if let Some(gid) = self.backup.take() {
+            self.holds.add(gid, Taker::Newcomer);
+        }
+        let places = (0..COPIES_MAX).filter(|place| self.giving[*place].is_some());
+        let others = self.holds.gid().into_iter().chain(self.backup);
+        places.filter_map(copy_gid).chain(others).min()
+    }
+
+    /// Takes out the frames for connections of guests. Ends the copies of those that are gone, and
+    /// can't go on.
     pub fn guest_frames(&mut self, is_connected: &dyn Fn(u64) -> bool) -> Vec<(u64, Bytes)> {
-        self.end_givings(
-            |end| matches!(end, TransferEnd::Guest(id) if !is_connected(id)),
-            "the connection was lost",
-        );
+        for giving in self.giving.iter_mut().flatten() {
+            giving.is_cut_off =
+                matches!(giving.peer.0, TransferEnd::Guest(id) if !is_connected(id));
+        }
+        let is_over = |giving: &Giving| giving.is_cut_off && !giving.window.can_resume();
+        self.end_givings(is_over, "the connection was lost");
         std::mem::take(&mut self.guest_frames)
     }
 
@@ -271,7 +356,7 @@ impl Transfers {
     pub fn pump(&mut self) -> Vec<(MemberId, Bytes)> {
         for place in 0..COPIES_MAX {
             self.with_giving(place, |giving, out| {
-                giving.window.pump(&mut giving.process, out)
+                giving.window.pump(&mut giving.process, clock::now(), out)
             });
         }
         self.with_taking(Taking::pump);

@@ -5,6 +5,7 @@
 #include "shim.h"
 
 #include "access/heapam.h"
+#include "access/twophase.h"
 #include "catalog/catalog.h"
 #include "catalog/pg_authid.h"
 #include "libpq/libpq-be.h"
@@ -23,6 +24,7 @@
 #include "utils/acl.h"
 #include "utils/array.h"
 #include "utils/fmgrprotos.h"
+#include "utils/memutils.h"
 #include "utils/syscache.h"
 
 void
@@ -216,22 +218,74 @@ pgr_shim_transaction_of(int process)
 	return GetPGProcByNumber(process)->vxid.lxid;
 }
 
+/* So many of the nearest rivals in a queue are named in any case. */
+#define NEAREST_RIVALS 8
+
+/*
+ * The processes that pg_blocking_pids() names, without most of a long queue.
+ * That function takes quadratic time for each waiter.  Of those ahead who want
+ * the same mode, the nearest waits for all that the others wait for, so no
+ * cycle is lost.  The caller has the lock of the partition.
+ */
+static void
+add_blockers(PGPROC *proc, int32 *pids, int *n)
+{
+	LOCK	   *lock = proc->waitLock;
+	LOCKMASK	conflicts = GetLocksMethodTable(lock)->conflictTab[proc->waitLockMode];
+	LOCKMASK	unnamed = conflicts & lock->waitMask;
+	PGPROC	   *leader = proc->lockGroupLeader ? proc->lockGroupLeader : proc;
+	dlist_node *place = &proc->links;
+	dlist_iter	iter;
+	int			rivals = 0;
+
+	dlist_foreach(iter, &lock->procLocks)
+	{
+		PROCLOCK   *held = dlist_container(PROCLOCK, lockLink, iter.cur);
+
+		if ((held->holdMask & conflicts) != 0 && held->groupLeader != leader)
+			pids[(*n)++] = held->groupLeader->pid;
+	}
+	while ((unnamed != 0 || rivals < NEAREST_RIVALS) && dclist_has_prev(&lock->waitProcs, place))
+	{
+		PGPROC	   *ahead;
+		LOCKMASK	mode;
+
+		place = dclist_prev_node(&lock->waitProcs, place);
+		ahead = dlist_container(PGPROC, links, place);
+		mode = LOCKBIT_ON(ahead->waitLockMode);
+		if (ahead->lockGroupLeader != NULL)
+			ahead = ahead->lockGroupLeader;
+		if (ahead != leader && (mode & (rivals < NEAREST_RIVALS ? conflicts : unnamed)) != 0)
+		{
+			pids[(*n)++] = ahead->pid;
+			unnamed &= ~mode;
+			rivals++;
+		}
+	}
+}
+
 static void
 blocking_pids(int process, uint64 *since, int32 **pids, int *n)
 {
+	static int32 *found;
 	PGPROC	   *proc = GetPGProcByNumber(process);
-	ArrayType  *array;
 
 	*since = pg_atomic_read_u64(&proc->waitStart);
 	if (*since == 0)
 		return;
-	array = DatumGetArrayTypeP(DirectFunctionCall1(pg_blocking_pids, Int32GetDatum(proc->pid)));
-	if (pg_atomic_read_u64(&proc->waitStart) != *since)
-		return;
-	*pids = (int32 *) ARR_DATA_PTR(array);
-	*n = ArrayGetNItems(ARR_NDIM(array), ARR_DIMS(array));
-	for (int i = 0; i < *n; i++)
-		(*pids)[i] = pgr_local_pid((*pids)[i]);
+	if (found == NULL)
+	{
+		Size		most = ProcGlobal->allProcCount + max_prepared_xacts + NEAREST_RIVALS + MAX_LOCKMODES;
+
+		found = MemoryContextAlloc(TopMemoryContext, most * sizeof(int32));
+	}
+	*pids = found;
+	for (int i = 0; i < NUM_LOCK_PARTITIONS; i++)
+		LWLockAcquire(LockHashPartitionLockByIndex(i), LW_SHARED);
+	if (proc->waitLock != NULL && pg_atomic_read_u64(&proc->waitStart) == *since)
+		add_blockers(proc, found, n);
+	for (int i = NUM_LOCK_PARTITIONS; --i >= 0;)
+		LWLockRelease(LockHashPartitionLockByIndex(i));
 }
 
 /* Since when a process waits in the lock manager, and for whom.  *n stays if it does not. */

@@ -13,7 +13,8 @@ const SERVER: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([
         current_setting('archive_mode') <> 'off',
         last_failed_time > coalesce(last_archived_time, '-infinity')
             OR (SELECT bool_and(setting = '') FROM pg_settings WHERE name IN ('archive_command', 'archive_library')),
-        to_regproc('pg_stat_get_replication_failover_slots') IS NOT NULL
+        to_regproc('pg_stat_get_replication_failover_slots') IS NOT NULL,
+        to_regproc('pg_stat_get_replication_log') IS NOT NULL
     FROM pg_stat_archiver";
 
 /// WAL counts as `extended` when it is beyond `max_wal_size`.
@@ -21,6 +22,8 @@ const SLOTS: &str = "SELECT slot_name, invalidation_reason IS NOT NULL, NOT acti
     FROM pg_replication_slots WHERE NOT temporary ORDER BY 1";
 
 const FAILOVER_SLOTS: &str = "SELECT slot_name, state FROM pg_stat_get_replication_failover_slots() WHERE state <> 'ready' ORDER BY 1";
+
+const ABSENCE: &str = "SELECT max_absence_seconds FROM pg_stat_get_replication_log()";
 
 #[derive(Default)]
 pub struct Facts {
@@ -35,6 +38,8 @@ pub struct Facts {
     pub archiving: Archiving,
     pub backups: Backups,
     pub disk: Option<Disk>,
+    /// How many seconds of the group log it keeps for a member that is away, at the present rate.
+    pub max_absence: Option<f64>,
     pub clock: Clock,
     pub slots: Vec<Slot>,
     /// Names and states of the failover slots whose consumers can't go on at this member.
@@ -109,7 +114,9 @@ impl Facts {
                     .map(|row| (row.text(0).into(), row.text(1).into())),
             );
         }
+        let absence = row.is_true(5).then(|| server.query_opt(ABSENCE));
         Ok(Facts {
+            max_absence: absence.transpose()?.flatten().and_then(|row| row.number(0)),
             release: row.text(0).into(),
             system_id: row.text(1).into(),
             configuration: Configuration::ask(server)?,

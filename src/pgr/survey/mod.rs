@@ -55,6 +55,7 @@ impl Survey {
             "free disk",
             "clock",
             "slots",
+            "log lasts",
         ];
         let row = |(id, facts): (u16, &Facts)| {
             let is_pending = !facts.configuration.pending_restart.is_empty();
@@ -68,6 +69,7 @@ impl Survey {
                 // Adding zero turns -0.0 into 0.0.
                 format!("{:+.1} s", (facts.clock.offset * 10.0).round() / 10.0 + 0.0),
                 facts.slots.len().to_string(),
+                cell(facts.max_absence.map(span)),
             ]
         };
         let mut table = vec![headings.map(String::from).to_vec()];
@@ -91,8 +93,20 @@ impl Survey {
             "backups": facts.and_then(|f| f.backups.state.name()),
             "last_backup_timestamp": facts.and_then(|f| f.backups.last),
             "free_disk_bytes": facts.and_then(|f| f.disk).map(|disk| disk.free),
+            "max_absence_seconds": facts.and_then(|f| f.max_absence),
             "clock_offset_seconds": facts.map(|f| f.clock.offset),
             "slots": facts.map(slots),
         })
+    }
+}
+
+/// A time in seconds, in a unit that suits it.
+fn span(seconds: f64) -> String {
+    match seconds as u64 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds @ ..31_536_000 => format!("{} days", seconds / 86_400),
+        _ => "over a year".into(),
     }
 }

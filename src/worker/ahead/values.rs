@@ -49,7 +49,7 @@ pub(super) fn ask(
     if sequences.is_empty() {
         return prefetch::ask(asker, request);
     }
-    let mut after = with_table(|table| table.head.stocks.last_set());
+    let mut after = with_table(|table| table.stocks.last_set());
     request.draws = draws(after);
     let Some(grant) = prefetch::ask(asker, request)? else {
         return Ok(None);

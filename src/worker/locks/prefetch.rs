@@ -148,7 +148,7 @@ fn ask_for_at_least(fewest: usize, asker: Asker, mut request: Ahead) -> Result<O
     };
     with(|s| {
         if s.prefetch.values.iter().all(|values| values.count == 0) && !request.draws.is_empty() {
-            s.prefetch.last_set = with_table(|table| table.head.stocks.last_set());
+            s.prefetch.last_set = with_table(|table| table.stocks.last_set());
         }
     });
     loans::before_request(&request);
@@ -225,7 +225,7 @@ pub fn forget_if_set(sequence: Space) {
     let is_set = with(|s| {
         let last_set = s.prefetch.last_set;
         let first = s.prefetch.values.iter().find(|v| v.sequence == sequence);
-        first.is_some_and(|values| with_table(|t| t.head.stocks.may_be_set(values, last_set)))
+        first.is_some_and(|values| with_table(|t| t.stocks.may_be_set(values, last_set)))
     });
     if is_set {
         give_back();

@@ -257,3 +257,46 @@ fn no_time_of_day_ends_the_pins_of_a_foreign_commit() {
     order.pins.unpin(Gid(1));
     assert_eq!(order.send(None, &[write(1)]), Ok(true));
 }
+
+#[test]
+fn the_summary_has_the_commit_of_a_prepared_transaction_under_its_relation() {
+    for has_places in [true, false] {
+        let mut order = Order::new();
+        if has_places {
+            order.certifier.begin_summary();
+        }
+        assert_eq!(
+            order.send(prepare("p"), &[(1, LockMode::Update, 0)]),
+            Ok(true)
+        );
+        order.certifier.begin_summary();
+        let (prepared, mut places) = (order.certifier.last_gid(), Vec::new());
+        order.pins.put_places(&mut places);
+        order.pins = Pins::decoded(&order.pins.encoded()).expect("pins");
+        order.pins.get_places(&mut &places[..]).expect("places");
+        let commit = PinStep::Decide {
+            name: "p".into(),
+            commits: true,
+        };
+        let mut passes = |step, relation, hash, lock_gid: Option<Gid>| {
+            let header = Header {
+                snapshot_gid: order.certifier.last_gid(),
+                ..order.header
+            };
+            let key = Key {
+                hash,
+                lock_gid: lock_gid.unwrap_or(header.snapshot_gid),
+                relation,
+                mode: LockMode::Update,
+                flags: crate::writeset::key::KEY_CHECK_FROM_LOCK,
+            };
+            let verdict =
+                (order.pins).certify(&mut order.certifier, (&header, step), [key].into_iter());
+            matches!(verdict, Ok(Verdict::Pass { .. }))
+        };
+        assert!(passes(Some(&commit), TABLE + 1, 2, None));
+        assert!((100..200).all(|hash| passes(None, TABLE + 1, hash, None)));
+        assert!(!passes(None, TABLE, 1, Some(prepared)));
+        assert_eq!(passes(None, TABLE + 2, 3, Some(prepared)), has_places);
+    }
+}

@@ -26,11 +26,13 @@ pub const PARAMETERS: GroupParameters = GroupParameters {
     quorum_ticks: 5,
     status_ticks: 2,
     queue_bytes: 1 << 20,
+    backlog_max: 1000,
     small_max: 1,
     open: Bounds {
         admit: 20_000,
         all: 40_000,
         silent: 10_000,
+        transactions: 256,
     },
 };
 
@@ -289,7 +291,9 @@ impl Bench {
     pub fn checkpoints(&mut self) -> Vec<(u64, Gid, Bytes)> {
         let mut checkpoints = Vec::new();
         self.effects.retain(|e| match e {
-            Effect::Gcs(GcsCommand::Checkpoint { seq, gid, state }) => {
+            Effect::Gcs(GcsCommand::Checkpoint {
+                seq, gid, state, ..
+            }) => {
                 checkpoints.push((*seq, *gid, state.clone()));
                 false
             }

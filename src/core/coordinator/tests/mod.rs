@@ -10,6 +10,7 @@ mod fragment_window;
 mod passive;
 mod recovering;
 mod reserving;
+mod rules;
 mod streaming;
 mod verdicts;
 mod waiting;

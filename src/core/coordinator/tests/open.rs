@@ -10,6 +10,7 @@ const BOUNDS: Bounds = Bounds {
     admit: 100,
     all: 1000,
     silent: 200,
+    transactions: crate::limits::OPEN_TRANSACTIONS_MAX,
 };
 
 fn of(worker: u32, ticket: u64) -> FragmentsOf {

@@ -52,10 +52,10 @@ fn is_sent(name: &str) -> bool {
 }
 
 /// The bytes of the files that [`Packer::data`] would add now.
-pub fn size(data_dir: &Path, tablespaces: &Tablespaces) -> io::Result<u64> {
+pub fn size(data_dir: &Path, tablespaces: impl IntoIterator<Item = u32>) -> io::Result<u64> {
     let tops = DATA.iter().filter(|top| has_files(top));
     let mut paths = Vec::from_iter(tops.map(|top| data_dir.join(top)));
-    for oid in tablespaces.keys() {
+    for oid in tablespaces {
         let link = data_dir.join(format!("{TABLESPACES}/{oid}"));
         paths.extend(version_folders(data_dir, &link)?);
     }

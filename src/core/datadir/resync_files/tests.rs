@@ -159,7 +159,7 @@ fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
 #[test]
 fn the_size_of_a_copy_counts_what_is_sent_but_wal() {
     let servers = Servers::new("copy-size");
-    let bytes = || size(&servers.0.join("other"), &[(30, "fast".into())].into()).unwrap();
+    let bytes = || size(&servers.0.join("other"), [30]).unwrap();
     let before = bytes();
     servers.write(
         "left out",

@@ -77,6 +77,8 @@ pub struct Checkpoint {
     pub seen: Vec<Seen>,
     /// The coordinator's state.
     pub state: Bytes,
+    /// The oldest entry that the state refers to. Releases before 0.6.0 can't read one that does.
+    pub refers_to: Option<u64>,
 }
 
 /// A member in the group log.
@@ -232,7 +234,7 @@ impl Checkpoint {
     fn size_hint(&self) -> usize {
         let members = self.members.iter().chain(&self.guest);
         let members: usize = members.map(|m| 64 + m.address.len()).sum();
-        64 + members + self.seen.len() * 16 + self.state.len()
+        72 + members + self.seen.len() * 16 + self.state.len()
     }
 
     /// Appends all fields. The bytes depend only on the value, so they are equal on all members.
@@ -258,9 +260,10 @@ impl Checkpoint {
             out.extend_from_slice(&s.number.to_le_bytes());
         }
         put_bytes(out, &self.state);
+        out.extend(self.refers_to.into_iter().flat_map(u64::to_le_bytes));
     }
 
-    /// Decodes what [`Checkpoint::encode`] wrote.
+    /// Decodes what [`Checkpoint::encode`] wrote. Nothing may follow it.
     pub fn decode(f: &mut Fields) -> Result<Self, CodecError> {
         let (index, term, seq, gid) = (
             f.get::<u64>()?,
@@ -293,6 +296,7 @@ impl Checkpoint {
             return Err(CodecError::Value);
         }
         let state = f.bytes(CHECKPOINT_BYTES_MAX)?;
+        let refers_to = (f.left() > 0).then(|| f.get::<u64>()).transpose()?;
         Ok(Self {
             index,
             term,
@@ -304,6 +308,7 @@ impl Checkpoint {
             guest,
             seen,
             state,
+            refers_to,
         })
     }
 }

@@ -3,6 +3,7 @@
 pub mod auth;
 mod barrier;
 pub mod codec;
+mod compaction;
 pub mod disk;
 mod inbound;
 pub mod inspect;
@@ -22,6 +23,7 @@ pub mod recover;
 pub mod secret;
 pub mod segment;
 pub mod store;
+pub mod summary;
 mod ticks;
 pub mod tls;
 pub mod wire;
@@ -48,8 +50,7 @@ pub struct Config {
     pub recovered: Gid,
     /// Versions and architecture of this server. A server that joins must have the same.
     pub fingerprint: String,
-    /// Bytes of the log that are kept for members that lag. Half of it is kept for servers that may
-    /// join.
+    /// Bytes of the log that are kept for others, until [`crate::gcs::Gcs::retain`] says more.
     pub keep_bytes: u64,
     /// Seed for the randomness in election timeouts.
     pub seed: u64,

@@ -15,7 +15,8 @@ use super::recover::{CheckpointMark, Recovered};
 use super::store::Store;
 use super::wire::{self, Assembly, Frame};
 use crate::gcs::{
-    Backlog, Chunks, Event, Gcs, Input, Leadership, MemberInfo, Output, Position, Refused, View,
+    Backlog, Chunks, Event, Gcs, Input, Leadership, LogSize, MemberInfo, Output, Position, Refused,
+    Retention, View,
 };
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::limits::{
@@ -127,6 +128,11 @@ pub struct Node {
     pub(super) quorum: Quorum,
     /// See [`Gcs::hold`].
     pub(super) holds: bool,
+    /// See [`Gcs::pause`].
+    pub(super) pauses: bool,
+    pub(super) retention: Retention,
+    /// The arguments of the last [`Gcs::stable`].
+    pub(super) stable: Option<(Gid, Gid)>,
     /// Members, and other servers that are connected. The next tick drops the rest.
     pub(super) peers: BTreeMap<MemberId, Peer>,
     /// Requests to join that arrived here, by connection, with their age in ticks.
@@ -247,6 +253,9 @@ impl Node {
             outbox: Outbox::default(),
             proposals: Proposals::default(),
             holds: false,
+            pauses: false,
+            retention: Retention::of(config.keep_bytes),
+            stable: None,
             peers: BTreeMap::new(),
             joins: BTreeMap::new(),
             removals: BTreeSet::new(),
@@ -527,19 +536,15 @@ impl Gcs for Node {
         self.barrier = Some(Barrier::new(number));
     }
 
-    fn checkpoint(&mut self, seq: u64, gid: Gid, state: Bytes) {
+    fn checkpoint(&mut self, seq: u64, gid: Gid, state: Bytes, refers_to: Option<u64>) {
         if self.life != Life::Running {
             return;
         }
-        let Some(checkpoint) = self.order.checkpoint(seq, gid, state) else {
+        let Some(mut checkpoint) = self.order.checkpoint(seq, gid, state) else {
             return;
         };
-        let mark = CheckpointMark {
-            index: checkpoint.index,
-            term: checkpoint.term,
-            gid,
-            log_bytes: self.log_bytes,
-        };
+        checkpoint.refers_to = refers_to;
+        let mark = CheckpointMark::of(&checkpoint, self.log_bytes);
         let ticket = self.append(vec![Record::Checkpoint(checkpoint)]);
         self.waiting.push_back(Waiting {
             ticket,
@@ -552,8 +557,28 @@ impl Gcs for Node {
     fn stable(&mut self, own: Gid, all: Gid) {
         if self.life == Life::Running {
             self.raft.mut_store().set_everywhere(all);
-            self.compact(own, all);
+            self.stable = Some((own, all));
+            self.compact();
         }
+    }
+
+    fn retain(&mut self, retention: Retention) {
+        if self.life == Life::Running {
+            self.retention = retention;
+            self.compact();
+        }
+    }
+
+    fn log_size(&self) -> LogSize {
+        let first = self.raft.store().marks().front();
+        LogSize {
+            kept: self.log_bytes - first.map_or(0, |mark| mark.log_bytes),
+            written: self.log_bytes,
+        }
+    }
+
+    fn pause(&mut self, pauses: bool) {
+        self.pauses = pauses;
     }
 
     fn remove(&mut self, member: MemberId) {

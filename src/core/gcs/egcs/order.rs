@@ -203,6 +203,7 @@ impl Order {
                 })
                 .collect(),
             state,
+            refers_to: None,
         })
     }
 }

@@ -8,7 +8,7 @@ use super::recover::CheckpointMark;
 use super::store;
 use super::wire::{self, Change, Frame};
 use crate::gcs::{Event, Output};
-use crate::ids::{Gid, MemberId, MessageId};
+use crate::ids::{MemberId, MessageId};
 use crate::limits::{
     LOG_CACHE_BYTES_MAX, LOG_CACHE_BYTES_MIN, PIPELINE_BYTES_MAX, PIPELINE_ENTRIES_MAX,
 };
@@ -41,10 +41,15 @@ impl Node {
             self.announce();
             self.ask_position();
             self.ask_for_barrier();
-            if !self.raft.has_ready() || !self.preload() {
+            let (is_paused, outputs) = (self.is_paused(), self.out.len());
+            if !self.raft.has_ready() || !is_paused && !self.preload() {
                 break;
             }
-            self.ready();
+            self.ready(is_paused);
+            // Raft stays ready as long as it has entries to deliver.
+            if is_paused && self.out.len() == outputs {
+                break;
+            }
         }
         self.reach_barrier();
         let last = self.raft.raft.raft_log.last_index();
@@ -53,6 +58,10 @@ impl Node {
             self.emit(Event::Abandoned);
         }
         self.trim_cache();
+    }
+
+    fn is_paused(&self) -> bool {
+        self.pauses && self.is_primary() && !self.is_leader() && !self.abandons
     }
 
     fn has_room_for_outputs(&self) -> bool {
@@ -66,7 +75,12 @@ impl Node {
     /// Keeps entries in memory only for followers that lack them.
     fn trim_cache(&mut self) {
         let log = &self.raft.raft.raft_log;
-        let done = log.applied.min(log.persisted);
+        let needless = if self.is_paused() {
+            log.committed
+        } else {
+            log.applied
+        };
+        let done = needless.min(log.persisted);
         let followers = self.raft.raft.prs().iter().filter(|_| self.is_leader());
         let everywhere = followers.map(|(_, p)| p.matched).fold(done, u64::min);
         let store = self.raft.mut_store();
@@ -216,8 +230,10 @@ impl Node {
         }
     }
 
-    fn ready(&mut self) {
+    fn ready(&mut self, is_paused: bool) {
+        self.raft.mut_store().withholds = is_paused;
         let mut rd = self.raft.ready();
+        self.raft.mut_store().withholds = false;
         let at_once = rd.take_messages();
         if let Some(hs) = rd.hs() {
             self.hard_state = HardState {
@@ -367,12 +383,7 @@ impl Node {
                 return None;
             }
         };
-        let mark = CheckpointMark {
-            index: checkpoint.index,
-            term: checkpoint.term,
-            gid: checkpoint.gid,
-            log_bytes: self.log_bytes,
-        };
+        let mark = CheckpointMark::of(&checkpoint, self.log_bytes);
         self.raft.mut_store().restore(&checkpoint);
         self.quorum.restored(checkpoint.index);
         Some((checkpoint, mark))
@@ -435,41 +446,6 @@ impl Node {
                     self.removed();
                 }
             }
-        }
-    }
-
-    /// Cuts the log. It always keeps the checkpoint from which this member would restart, and all
-    /// entries after that. For members that lag, it keeps up to `keep_bytes`. It keeps half of that
-    /// even if no member needs it, for servers that copy data now and join later.
-    pub(super) fn compact(&mut self, own: Gid, all: Gid) {
-        let marks = self.raft.store().marks();
-        let fits = |bytes: u64| {
-            let oldest = marks
-                .iter()
-                .find(|m| self.log_bytes - m.log_bytes.min(self.log_bytes) <= bytes);
-            oldest.or(marks.back()).copied()
-        };
-        let newest = |gid: Gid| marks.iter().rev().find(|m| m.gid <= gid).copied();
-        let (Some(restart), Some(most), Some(half)) = (
-            newest(own),
-            fits(self.config.keep_bytes),
-            fits(self.config.keep_bytes / 2),
-        ) else {
-            return;
-        };
-        let lagging = newest(own.min(all))
-            .or(marks.front().copied())
-            .unwrap_or(restart);
-        let wanted = lagging.index.min(half.index).max(most.index);
-        let cut = restart.index.min(wanted);
-        let Some(mark) = marks.iter().find(|m| m.index == cut).copied() else {
-            return;
-        };
-        if Some(&mark) != marks.front() {
-            self.raft.mut_store().compact(mark);
-            self.out.push(Output::Compact {
-                first_index: mark.index + 1,
-            });
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Reads the log at start. A torn tail is cut off; a damaged log is refused.
 
 use super::disk::Disk;
-use super::log::{Checkpoint, Entry, HardState, Record};
+use super::log::{Checkpoint, Entry, EntryKind, HardState, Record};
 use super::segment::{self, HEADER_BYTES, Header, Scan, SegmentEnd};
+use super::summary::{Part, Summary};
 use super::writer::{Contents, Position, SegmentStep, Writer};
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::limits::LOG_CACHE_BYTES_MAX;
@@ -59,6 +60,21 @@ pub struct CheckpointMark {
     pub gid: Gid,
     /// Bytes of entries in the log when it was written, from an arbitrary starting point.
     pub log_bytes: u64,
+    /// See [`Checkpoint::refers_to`].
+    pub refers_to: Option<u64>,
+}
+
+impl CheckpointMark {
+    /// The mark of a checkpoint that is written after so many bytes of entries.
+    pub(super) fn of(checkpoint: &Checkpoint, log_bytes: u64) -> CheckpointMark {
+        CheckpointMark {
+            index: checkpoint.index,
+            term: checkpoint.term,
+            gid: checkpoint.gid,
+            log_bytes,
+            refers_to: checkpoint.refers_to,
+        }
+    }
 }
 
 /// Content of a recovered log.
@@ -157,13 +173,16 @@ pub fn perform(disk: &impl Disk, steps: &[SegmentStep]) -> Result<(), LogError> 
 }
 
 /// Reads the log of a member and cuts off a torn tail. Returns the content and the writer that
-/// continues.
+/// continues. A segment that has a summary is not read, so damage in it shows only when it is used.
 pub fn recover(
     disk: &impl Disk,
     group: GroupId,
     member: MemberId,
 ) -> Result<(Recovered, Writer), LogError> {
-    let (recovered, segments) = check(disk, group, member, &mut |_, _| ())?;
+    let mut fold = Fold::default();
+    let summary = |number| Summary::read(disk, number);
+    let segments = walk(disk, (group, member), &mut fold, summary, &mut |_, _| ())?;
+    let recovered = fold.finish(&segments)?;
     let Some(last) = segments.last() else {
         return Err(damaged(1, 0, "the group log is missing"));
     };
@@ -194,10 +213,7 @@ pub fn check(
     see: &mut dyn FnMut(&Header, &segment::Found),
 ) -> Result<(Recovered, Vec<Segment>), LogError> {
     let mut fold = Fold::default();
-    let segments = walk(disk, group, member, &mut |header, found| {
-        see(header, found);
-        fold.take(found)
-    })?;
+    let segments = walk(disk, (group, member), &mut fold, |_| None, see)?;
     let recovered = fold.finish(&segments)?;
     Ok((recovered, segments))
 }
@@ -218,13 +234,14 @@ pub struct Segment {
     pub number: u64,
 }
 
-/// Reads all segments in order and calls `see` with each record, which may refuse it with a reason.
+/// Reads all segments in order, or their summaries, and calls `see` with each record that it reads.
 /// Every error except a torn tail in the last segment stops the start.
 fn walk(
     disk: &impl Disk,
-    group: GroupId,
-    member: MemberId,
-    see: &mut dyn FnMut(&Header, &segment::Found) -> Result<(), String>,
+    (group, member): (GroupId, MemberId),
+    fold: &mut Fold,
+    summary: impl Fn(u64) -> Option<(Header, Summary)>,
+    see: &mut dyn FnMut(&Header, &segment::Found),
 ) -> Result<Vec<Segment>, LogError> {
     let dir = |error| LogError::Io {
         file: ".".into(),
@@ -239,8 +256,18 @@ fn walk(
     numbers.sort_unstable();
     let mut segments: Vec<Segment> = Vec::new();
     for (i, &number) in numbers.iter().enumerate() {
-        let bytes = read_segment(disk, number)?;
-        let Some(header) = header_of(&bytes, group, member, number)? else {
+        // Writing goes on in one of the last two files.
+        let summary = (i + 2 < numbers.len()).then(|| summary(number)).flatten();
+        let summary =
+            summary.filter(|(h, _)| (h.group, h.member, h.segment) == (group, member, number));
+        let (header, bytes) = match &summary {
+            Some((header, _)) => (Some(*header), Bytes::new()),
+            None => {
+                let bytes = read_segment(disk, number)?;
+                (header_of(&bytes, group, member, number)?, bytes)
+            }
+        };
+        let Some(header) = header else {
             // The file was created ahead, or torn when the segment began. Nothing in it can have
             // been durable.
             if i + 1 == numbers.len() {
@@ -269,7 +296,15 @@ fn walk(
             before.unproven.1 = Bytes::new();
         }
         let size = usize::try_from(header.size).expect("not beyond the file's");
-        segments.push(scan_segment(header, bytes.slice(..size), see)?);
+        segments.push(match summary {
+            Some((_, summary)) => {
+                (fold.summary(header, summary)).map_err(|what| damaged(number, 0, &what))?
+            }
+            None => scan_segment(header, bytes.slice(..size), &mut |header, found| {
+                see(header, found);
+                fold.take(&found.record, found.len)
+            })?,
+        });
     }
     Ok(segments)
 }
@@ -398,8 +433,9 @@ struct Fold {
 }
 
 impl Fold {
-    fn take(&mut self, found: &segment::Found) -> Result<(), String> {
-        match &found.record {
+    /// Takes a record that has so many bytes in its segment.
+    fn take(&mut self, record: &Record, bytes: u64) -> Result<(), String> {
+        match record {
             Record::Entry(e) => self.entry(e)?,
             Record::HardState(h) => self.out.hard_state = *h,
             Record::Checkpoint(c) => self.checkpoint(c)?,
@@ -414,10 +450,55 @@ impl Fold {
                 self.checkpoint(c)?;
             }
         }
-        if let Record::Entry(_) = found.record {
-            self.out.log_bytes += found.len;
+        if let Record::Entry(_) = record {
+            self.out.log_bytes += bytes;
         }
         Ok(())
+    }
+
+    /// Takes the summary of a segment in place of its records.
+    fn summary(&mut self, header: Header, summary: Summary) -> Result<Segment, String> {
+        let mut contents = Contents {
+            segment: header.segment,
+            entry_max: 0,
+            checkpoint_max: 0,
+        };
+        for part in summary.parts {
+            match part {
+                Part::Entries {
+                    first: index,
+                    last,
+                    term,
+                    bytes,
+                } => {
+                    let first = Entry {
+                        index,
+                        term,
+                        kind: EntryKind::Batch,
+                        data: Bytes::new(),
+                    };
+                    self.take(&Record::Entry(first), bytes)?;
+                    self.out.tail.clear();
+                    (self.out.last_index, self.tail_bytes) = (last, 0);
+                    contents.entry_max = contents.entry_max.max(last);
+                }
+                Part::Other { kind, payload } => {
+                    let record = Record::decode(kind, payload.into());
+                    let record = record.map_err(|e| format!("its summary {e}"))?;
+                    if let Record::Checkpoint(c) | Record::Restore(c, _) = &record {
+                        contents.checkpoint_max = contents.checkpoint_max.max(c.index);
+                    }
+                    self.take(&record, 0)?;
+                }
+            }
+        }
+        Ok(Segment {
+            header,
+            contents,
+            end: SegmentEnd::Clean(summary.end),
+            unproven: (summary.end, Bytes::new()),
+            number: summary.number,
+        })
     }
 
     fn entry(&mut self, e: &Entry) -> Result<(), String> {
@@ -464,12 +545,7 @@ impl Fold {
         if self.first != 0 && c.index > self.out.last_index {
             return Err(format!("checkpoint {} is ahead of the entries", c.index));
         }
-        self.out.marks.push(CheckpointMark {
-            index: c.index,
-            term: c.term,
-            gid: c.gid,
-            log_bytes: self.out.log_bytes,
-        });
+        (self.out.marks).push(CheckpointMark::of(c, self.out.log_bytes));
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The log as Raft sees it. The tail is in memory; older entries are read from the segments.
 
+use super::compaction::Marks;
 use super::log::{self, Checkpoint, EntryKind, Member};
 use super::reader::LogReader;
 use super::recover::{CheckpointMark, Recovered};
@@ -31,6 +32,8 @@ pub struct Store {
     members: BTreeMap<MemberId, Member>,
     /// Last GID that all members are known to have.
     everywhere: Gid,
+    /// Raft gets no entries while this is set. It then delivers none, and asks again later.
+    pub(super) withholds: bool,
 }
 
 /// Raft's configuration for the members of a checkpoint.
@@ -91,7 +94,7 @@ impl Store {
         hard_state.term = recovered.hard_state.term;
         hard_state.vote = recovered.hard_state.vote;
         hard_state.commit = recovered.hard_state.commit;
-        Self {
+        let mut store = Self {
             reader,
             hard_state,
             conf_state: conf_state(start),
@@ -101,10 +104,13 @@ impl Store {
             cache_bytes: cache.iter().map(entry_bytes).sum(),
             cache,
             window: RefCell::default(),
-            marks: recovered.marks.into(),
+            marks: VecDeque::new(),
             members: BTreeMap::new(),
             everywhere: Gid::ZERO,
-        }
+            withholds: false,
+        };
+        (recovered.marks.into_iter()).for_each(|mark| store.add_mark(mark));
+        store
     }
 
     /// Durable checkpoints, oldest first.
@@ -112,9 +118,11 @@ impl Store {
         &self.marks
     }
 
-    /// Adds a checkpoint that has become durable. It is useless if the log was restored since.
+    /// Adds a checkpoint that has become durable. It is useless if the log was restored since, or
+    /// if a restart has taken an earlier one again. So the marks stay in order.
     pub fn add_mark(&mut self, mark: CheckpointMark) {
-        if mark.index >= self.base.0 {
+        let is_newer = |last: &CheckpointMark| (mark.index, mark.gid) > (last.index, last.gid);
+        if mark.index >= self.base.0 && self.marks.back().is_none_or(is_newer) {
             self.marks.push_back(mark);
         }
     }
@@ -241,7 +249,7 @@ impl Store {
         // the checkpoint must be old enough for the member that lags most. A member with an unknown
         // GID gets the oldest checkpoint, and refuses it if it is newer than its data.
         let gid = member.gid.min(self.everywhere);
-        let mark = self.mark_for(gid).or(self.marks.front().copied())?;
+        let mark = Marks(&self.marks).for_copy(gid)?;
         let mut checkpoint = self.reader.checkpoint(mark).ok()?;
         // Raft accepts a snapshot only if its configuration contains the receiver.
         let there = checkpoint.members.iter().any(|m| m.id == to);
@@ -302,6 +310,9 @@ impl Storage for Store {
             return Err(Error::Store(StorageError::Compacted));
         }
         assert!(high <= self.last + 1, "Raft asks for what was appended");
+        if self.withholds {
+            return Ok(Vec::new());
+        }
         let max = max_size.into();
         if let Err(e) = self.preload(low) {
             return Err(Error::Store(if context.can_async() {

@@ -133,7 +133,7 @@ impl<S: Server> Manager<S> {
                     .spaces()
                     .all(|space| table.loans().is_borrowed(space))
             });
-            table.head.stocks.last_set()
+            table.stocks.last_set()
         });
         self.borrowing.asked = self.server.now();
         for (home, request) in requests {

@@ -325,7 +325,7 @@ impl<S: Server> Manager<S> {
         let mut cursors: Vec<Cursor> = unused.map(|(_, cursor)| cursor).collect();
         self.server.with_table(|table| {
             self.home.forget_spaces(table, has_moved);
-            cursors.extend(table.head.stocks.hand_over(has_moved));
+            cursors.extend(table.stocks.hand_over(has_moved));
         });
         self.send_answers(answers);
         cursors
@@ -394,8 +394,8 @@ impl<S: Server> Manager<S> {
         }
         let epoch = self.open_stock(space, after)?;
         let value = self.server.with_table(|table| match peeks {
-            Some(last) => table.head.stocks.peek(space, last),
-            None => table.head.stocks.next(space, epoch),
+            Some(last) => table.stocks.peek(space, last),
+            None => table.stocks.next(space, epoch),
         });
         Some(value.map_or(Answer::Busy {}, |value| Answer::Value { value }))
     }
@@ -414,7 +414,7 @@ impl<S: Server> Manager<S> {
         }
         let epoch = self.directory.home(space).epoch;
         self.server.with_table(|table| {
-            let stocks = &mut table.head.stocks;
+            let stocks = &mut table.stocks;
             if !stocks.is_known(space, epoch) {
                 if visible < shard.gid || now < self.fencing_token.values_until {
                     return None;

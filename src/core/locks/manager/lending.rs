@@ -295,7 +295,7 @@ impl<S: Server> Manager<S> {
             return;
         };
         let values = self.server.with_table(|table| {
-            let values = table.head.stocks.draw(space, epoch, LOCKS_IN_SLICE as u32);
+            let values = table.stocks.draw(space, epoch, LOCKS_IN_SLICE as u32);
             (values.count > 0).then(|| {
                 table.loans_mut().lend(space);
                 values
@@ -389,7 +389,7 @@ impl<S: Server> Manager<S> {
         self.server.with_table(|table| {
             // It may go on handing out values until its lease ends. So this home takes its own
             // stocks over anew, and waits as it would for a lost predecessor.
-            let cursors = table.head.stocks.hand_over(|space| lost.contains(&space));
+            let cursors = table.stocks.hand_over(|space| lost.contains(&space));
             (self.granting.cursors).extend(cursors.into_iter().map(|c| (c.space, c)));
             (lost.iter()).for_each(|space| table.loans_mut().end_lending(*space));
         });

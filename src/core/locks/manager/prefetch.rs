@@ -308,7 +308,7 @@ impl<S: Server> Manager<S> {
     pub(super) fn put_back(&mut self, values: Values) {
         let home = self.directory.home(values.sequence);
         if home.member == self.me {
-            (self.server).with_table(|table| table.head.stocks.put_back(values, home.epoch));
+            (self.server).with_table(|table| table.stocks.put_back(values, home.epoch));
         }
     }
 
@@ -370,8 +370,7 @@ impl<S: Server> Manager<S> {
             );
             let epoch = self.directory.home(draw.sequence).epoch;
             let count = draw.count.min(PREFETCH_MAX as u32);
-            let values =
-                (self.server).with_table(|t| t.head.stocks.draw(draw.sequence, epoch, count));
+            let values = (self.server).with_table(|t| t.stocks.draw(draw.sequence, epoch, count));
             self.homes.count_use(draw.sequence, owner, None);
             if let Some(key) = draw.key {
                 let hashes = (0..values.count).map(|n| self.server.hash_integer(values.nth(n)));

@@ -34,7 +34,7 @@ impl<S: Server> Manager<S> {
     }
 
     pub(super) fn has_stock(&self, space: Space) -> bool {
-        self.server.with_table(|table| table.head.stocks.has(space))
+        self.server.with_table(|table| table.stocks.has(space))
     }
 
     /// Keeps the stocks of this home for the next incarnation. While the directory names this one,
@@ -46,7 +46,7 @@ impl<S: Server> Manager<S> {
             _ => 0,
         };
         let withdrawn = self.server.with_table(|table| {
-            let stocks = &mut table.head.stocks;
+            let stocks = &mut table.stocks;
             for (space, cursor) in cursors {
                 if !stocks.is_known(space, epoch_of(space)) {
                     stocks.take_over(space, epoch_of(space), Some(cursor), Gid::ZERO);
@@ -63,7 +63,7 @@ impl<S: Server> Manager<S> {
         let gid = self.server.visible();
         Saved {
             gid,
-            stocks: self.server.with_table(|table| table.head.stocks.save()),
+            stocks: self.server.with_table(|table| table.stocks.save()),
             unused: std::mem::take(&mut self.unused),
         }
     }
@@ -71,7 +71,7 @@ impl<S: Server> Manager<S> {
     /// Takes what the last incarnation has saved, before anything is applied.
     pub fn restore(&mut self, saved: Saved) {
         if saved.gid == self.server.visible() {
-            (self.server).with_table(|table| table.head.stocks.restore(saved.stocks));
+            (self.server).with_table(|table| table.stocks.restore(saved.stocks));
         }
         self.unused = saved.unused;
     }

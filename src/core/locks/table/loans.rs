@@ -52,12 +52,12 @@ impl Table<'_> {
 
     /// Drops all values of the sequences of a database, whose number a new one gets.
     pub fn forget_database(&mut self, database: u32) {
-        self.head.stocks.forget_database(database);
+        self.stocks.forget_database(database);
         self.head.loans.drop_values_of(database);
     }
 
     pub(super) fn borrowed_values(&mut self, sequence: Space) -> Option<&mut Values> {
-        (self.head.loans).values(sequence, self.head.stocks.last_set())
+        (self.head.loans).values(sequence, self.stocks.last_set())
     }
 
     pub(super) fn take_borrowed(&mut self, slot: u32, locks: &[Lock], keeps: bool) -> Option<Gid> {

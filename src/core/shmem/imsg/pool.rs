@@ -324,28 +324,6 @@ impl<'a> Pool<'a> {
         count
     }
 
-    /// Joins two chains of the caller without copying.
-    #[must_use]
-    pub fn concat(&self, first: Chain, second: Chain) -> Chain {
-        if first.blocks == 0 {
-            return second;
-        }
-        if second.blocks == 0 {
-            return first;
-        }
-        debug_assert_eq!(first.owner, second.owner, "one owner");
-        self.meta[first.tail as usize]
-            .next
-            .store(second.head, Ordering::Relaxed);
-        Chain {
-            head: first.head,
-            tail: second.tail,
-            len: first.len + second.len,
-            blocks: first.blocks + second.blocks,
-            owner: first.owner,
-        }
-    }
-
     /// Takes a chain of the caller apart, into chains of one block.
     pub fn split(&self, chain: Chain) -> impl Iterator<Item = Chain> + use<'a> {
         let meta = self.meta;
@@ -566,14 +544,7 @@ mod tests {
         }
         let first = writer.finish();
         assert_eq!(pool.copy(first), model);
-        let mut second = ChainWriter::new(pool, Class::Local, SlotNo(1));
-        second
-            .append(&bytes(POOL_BLOCK_BYTES + 1, 9))
-            .expect("room");
-        let both = pool.concat(first, second.finish());
-        model.extend(bytes(POOL_BLOCK_BYTES + 1, 9));
-        assert_eq!(pool.copy(both), model);
-        pool.free(both);
+        pool.free(first);
         assert_eq!(pool.free_blocks(Class::Local), total);
         let mut dropped = ChainWriter::new(pool, Class::Local, SlotNo(1));
         dropped.append(&bytes(50_000, 1)).expect("room");

@@ -1,5 +1,5 @@
 //! Shares blocks of the pool with the coordinator, so that changesets are sent from where workers
-//! have built them.
+//! have put them.
 //!
 //! A message is kept until the group has ordered it, which can take any time. So only a small part
 //! of the pool is shared. What is beyond that is copied, and its blocks are free at once. So are

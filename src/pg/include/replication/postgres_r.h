@@ -151,6 +151,7 @@ extern void pgr_assign_gcs(const char *newval, void *extra);
 extern PGDLLIMPORT bool pgr_takes_part;
 extern bool pgr_check_names(char **newval, void **extra, GucSource source);
 extern bool pgr_check_gid(char **newval, void **extra, GucSource source);
+extern bool pgr_check_log_keep_size(int *newval, void **extra, GucSource source);
 extern void pgr_assign_read_after(const char *newval, void *extra);
 extern const char *pgr_show_last_gid(void);
 extern const char *pgr_show_locks(void);

@@ -77,7 +77,7 @@ impl MemoryGroup {
                     let node = s.node.as_mut().unwrap();
                     let mut state = state(d.seq, hash).to_vec();
                     state.resize(state.len().max(state_bytes), 0);
-                    node.checkpoint(d.seq, Gid(d.seq), state.into());
+                    node.checkpoint(d.seq, Gid(d.seq), state.into(), None);
                     app.flushed = app.flushed.max(d.seq.saturating_sub(every / 2));
                     let own = Gid(app.flushed);
                     let all = self.servers.values().map(|s| s.app.flushed).min();

@@ -252,7 +252,7 @@ fn checkpoint_inside_an_entry_restarts_inside_it() {
     assert_eq!(c.history.len(), 100);
     let hash = c.history[41].1;
     let node = c.servers.get_mut(&id(1)).unwrap().node.as_mut().unwrap();
-    node.checkpoint(42, Gid(42), state(42, hash));
+    node.checkpoint(42, Gid(42), state(42, hash), None);
     c.drain(id(1));
     c.settle();
     c.servers.get_mut(&id(1)).unwrap().app.flushed = 60;

@@ -9,6 +9,7 @@ use crate::gcs::egcs::reader::{DiskReader, LogReader};
 use crate::gcs::egcs::recover::{self, LogError, Recovered};
 use crate::gcs::egcs::segment::{self, HEADER_BYTES};
 use crate::gcs::egcs::store::Store;
+use crate::gcs::egcs::summary;
 use crate::gcs::egcs::writer::{SegmentStep, Writer};
 use crate::ids::{Gid, GroupId, MemberId};
 use bytes::Bytes;
@@ -546,4 +547,50 @@ fn impossible_numbers_under_a_right_checksum_are_damage() {
         let reason = reason(header, record, synced).expect(wanted);
         assert!(reason.contains(wanted), "{reason}");
     }
+}
+
+#[test]
+fn summaries_give_what_their_segments_would() {
+    let mut log = Log::new();
+    log.writer.set_segment_bytes(4096);
+    for index in 2..200 {
+        let term = 2 + index / 30 * 2;
+        log.append(&[hard_state(term, index - 1), entry(index, term, 100)]);
+        if index % 30 == 29 {
+            // The next leader had another entry here.
+            log.append(&[entry(index + 1, term, 5), entry(index + 2, term, 5)]);
+        } else if index % 7 == 0 {
+            log.append(&[mark(index, term)]);
+        }
+    }
+    let content = |disk: &MemDisk| {
+        let (r, mut writer) = recover::recover(disk, GROUP, ME).unwrap();
+        let gone = writer.compact(120);
+        let last = r.tail.back().cloned();
+        (
+            r.hard_state,
+            r.marks,
+            r.terms,
+            r.last_index,
+            r.log_bytes,
+            last,
+            gone,
+        )
+    };
+    let (whole, segments) = (content(&log.disk), log.disk.list().unwrap());
+    summary::renew(&log.disk, 2).unwrap();
+    assert_eq!(log.disk.list().unwrap().len(), 2 * segments.len() - 2);
+    assert_eq!(content(&log.disk), whole);
+
+    // A damaged summary is ignored. With a sound one, the records are not read.
+    let garbage = [7; 16];
+    let damaged_summary = format!("{}.summary", segments[2]);
+    log.disk.write_at(&damaged_summary, 80, &garbage).unwrap();
+    log.disk.write_at(&segments[3], 500, &garbage).unwrap();
+    assert_eq!(content(&log.disk), whole);
+    assert!(recover::check(&log.disk, GROUP, ME, &mut |_, _| ()).is_err());
+
+    log.disk.remove(&segments[0]).unwrap();
+    summary::renew(&log.disk, 2).unwrap();
+    assert_eq!(log.disk.list().unwrap()[0], segments[1]);
 }

@@ -47,6 +47,7 @@ fn checkpoint() -> impl Strategy<Value = Checkpoint> {
         data(),
     )
         .prop_map(|(n, skip, members, guest, seen, state)| Checkpoint {
+            refers_to: (skip % 2 == 1).then_some(skip.into()),
             index: u64::from(n[0]) + 1,
             term: u64::from(n[1]) + 1,
             skip,

@@ -1,0 +1,152 @@
+//! What is left of the entries that the bound on the history has pushed below the floor, while old
+//! transactions may still need them.
+//!
+//! An entry of a relation's key, or of a catalog's key in a schema change, stays as it is. All
+//! other entries of one relation and slot are merged. A key is compared with both kinds, so the
+//! choice between them decides only how precise a verdict is.
+
+use super::index::Slot;
+use crate::changeset::Key;
+use crate::codec::{Codec, fields};
+use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId};
+use crate::writeset::database::scoped_hash;
+use crate::writeset::key::KEY_RELATION;
+use std::collections::BTreeMap;
+
+/// Stands in a key for a relation that is not known.
+pub(super) const UNKNOWN_RELATION: u32 = u32::MAX;
+/// Stands for the hashes of all merged entries.
+const MERGED: u64 = 0;
+
+/// What the scopes of a changeset's keys depend on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Source {
+    /// Number of its database.
+    pub database: u32,
+    /// Whether it is a schema change.
+    pub is_schema: bool,
+}
+
+impl Source {
+    /// Whether the entry of a key is never merged.
+    pub(super) fn keeps_exact(self, key: &Key) -> bool {
+        key.flags & KEY_RELATION != 0 || self.is_schema && key.relation < FIRST_NORMAL_OID
+    }
+}
+
+/// The database and the relation of an entry, as a hash of 31 bits. The lowest bit says whether the
+/// entry stays exact.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) struct Scope(pub u32);
+
+fields!(Scope { 0 });
+
+impl Scope {
+    const UNKNOWN: Scope = Scope(u32::MAX);
+
+    pub(super) fn of(source: Source, key: &Key) -> Scope {
+        if key.relation == UNKNOWN_RELATION {
+            return Scope::UNKNOWN;
+        }
+        let relation = scoped_hash(source.database, key.relation, key.relation.into()) as u32;
+        Scope(relation << 1 | u32::from(source.keeps_exact(key)))
+    }
+
+    fn is_exact(self) -> bool {
+        self.0 & 1 != 0
+    }
+
+    fn with(self, is_exact: bool) -> Scope {
+        Scope(self.0 & !1 | u32::from(is_exact))
+    }
+}
+
+impl Codec for Slot {
+    fn put(&self, out: &mut impl bytes::BufMut) {
+        self.byte().put(out);
+    }
+
+    fn get(bytes: &mut &[u8]) -> Option<Slot> {
+        Slot::from_byte(u8::get(bytes)?)
+    }
+}
+
+/// An entry that a key may conflict with.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Found {
+    pub slot: Slot,
+    pub gid: Gid,
+    /// The member that made it, if it is known to be of the same key.
+    pub origin: Option<MemberId>,
+}
+
+/// It covers all entries between its own floor and that of the certifier.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Summary {
+    floor: Gid,
+    entries: BTreeMap<((Scope, u64), Slot), (Gid, MemberId)>,
+}
+
+fields!(Summary { floor, entries });
+
+impl Summary {
+    /// A summary that knows nothing up to this GID.
+    pub(super) fn new(floor: Gid) -> Summary {
+        Summary {
+            floor,
+            entries: BTreeMap::new(),
+        }
+    }
+
+    /// A window that begins below this GID can't be checked.
+    pub(super) fn floor(&self) -> Gid {
+        self.floor
+    }
+
+    /// Forgets everything, because no window begins below this GID any more.
+    pub(super) fn clear(&mut self, floor: Gid) {
+        self.floor = self.floor.max(floor);
+        self.entries.clear();
+    }
+
+    /// Takes an entry over. GIDs must not fall.
+    pub(super) fn add(&mut self, (hash, slot, scope): (u64, Slot, Scope), by: (Gid, MemberId)) {
+        if scope == Scope::UNKNOWN {
+            self.clear(by.0);
+        } else if by.0 > self.floor {
+            let hash = if scope.is_exact() { hash } else { MERGED };
+            self.entries.insert(((scope, hash), slot), by);
+        }
+    }
+
+    /// Drops the older half of the entries if there are more than `most`.
+    pub(super) fn bound(&mut self, most: usize) {
+        if self.entries.len() > most {
+            let mut gids = Vec::from_iter(self.entries.values().map(|(gid, _)| *gid));
+            let middle = gids.len() / 2;
+            let floor = self.floor.max(*gids.select_nth_unstable(middle).1);
+            self.entries.retain(|_, (gid, _)| *gid > floor);
+            self.floor = floor;
+        }
+    }
+
+    /// The entries that may be of this key. That of a relation is never merged.
+    pub(super) fn find(&self, source: Source, key: &Key) -> impl Iterator<Item = Found> {
+        let scope = Scope::of(source, key);
+        let exact = (scope.with(true), key.hash);
+        let merged = (key.flags & KEY_RELATION == 0).then_some((scope.with(false), MERGED));
+        let slots = |place| {
+            self.entries
+                .range((place, Slot::FIRST)..=(place, Slot::LAST))
+        };
+        let all = [exact].into_iter().chain(merged).flat_map(slots);
+        all.map(|(&((scope, _), slot), &(gid, origin))| Found {
+            slot,
+            gid,
+            origin: scope.is_exact().then_some(origin),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,138 @@
+//! Computes the digest of a table's rows, or of a piece of them.
+//!
+//! Members store rows in different places, so a piece is a run of rows in the order of the primary
+//! key. A table without a suitable key is read whole.
+
+use crate::pg::guard::{self, Result};
+use crate::pg::{query, shmem};
+use pgr_core::coordinator::row_check::{DAMAGED, Piece, UNKNOWN};
+use pgr_core::mode::Release;
+use pgr_core::row::text::{self, Columns};
+
+/// The types of keys whose order and text are the same on all members.
+const KEY_TYPES: &str = "{bool,bpchar,bytea,date,int2,int4,int8,numeric,oid,text,time,timestamp,timestamptz,uuid,varchar}";
+
+/// What this member has read.
+pub(super) struct Read {
+    /// Name of the table, for messages.
+    pub name: String,
+    pub digest: u64,
+    /// If more rows may follow: the key of the last one, as in [`Piece::after`].
+    pub last_key: Option<Vec<u8>>,
+}
+
+impl Read {
+    /// The result for a table that was not read.
+    pub fn without_rows(piece: &Piece, digest: u64) -> Read {
+        Read {
+            name: format!("with OID {}", piece.relation),
+            digest,
+            last_key: None,
+        }
+    }
+}
+
+/// The columns of a primary key, as lists for a query.
+struct Key {
+    /// Their names in a table that is called `t`.
+    columns: String,
+    /// Their values in an array of text that is called `k`.
+    values: String,
+    /// The columns as text.
+    texts: String,
+    /// Their order from the end.
+    backwards: String,
+}
+
+impl Key {
+    fn of(relation: u32) -> Result<Option<Key>> {
+        let list = |item: &str| {
+            query::first(&format!(
+                "SELECT string_agg(format('{item}', a.attname, k.n, y.typname), ', ' ORDER BY k.n)
+                 FROM pg_constraint c, unnest(c.conkey) WITH ORDINALITY k (attnum, n), pg_attribute a, pg_type y
+                 WHERE c.conrelid = {relation} AND c.contype = 'p' AND (a.attrelid, a.attnum) = (c.conrelid, k.attnum) AND y.oid = a.atttypid
+                 HAVING bool_and(y.oid = ANY ('{KEY_TYPES}'::regtype[]))"
+            ))
+        };
+        let Some(columns) = list("t.%1$I")? else {
+            return Ok(None);
+        };
+        Ok(Some(Key {
+            columns,
+            values: list("(SELECT k[%2$s]::%3$I FROM start)")?.unwrap_or_default(),
+            texts: list("t.%1$I::text")?.unwrap_or_default(),
+            backwards: list("t.%1$I DESC")?.unwrap_or_default(),
+        }))
+    }
+
+    /// Queries for WITH. The one that is called `piece` has the rows of the piece.
+    fn piece(&self, table: &str, piece: &Piece) -> String {
+        let Key {
+            columns, values, ..
+        } = self;
+        let limit = match piece.rows {
+            0 => "ALL".into(),
+            rows => rows.to_string(),
+        };
+        let (start, condition) = match String::from_utf8_lossy(&piece.after) {
+            after if after.is_empty() => (String::new(), String::new()),
+            after => (
+                format!(
+                    "start (k) AS (SELECT convert_from(decode('{after}', 'hex'), getdatabaseencoding())::text[]),"
+                ),
+                format!("WHERE ROW({columns}) > ROW({values})"),
+            ),
+        };
+        format!(
+            "{start} piece AS (SELECT * FROM ONLY {table} t {condition} ORDER BY {columns} LIMIT {limit})"
+        )
+    }
+}
+
+/// Reads a piece with the snapshot of the current transaction, which has locked the table.
+pub(super) fn read(piece: &Piece) -> Result<Read> {
+    let relation = piece.relation;
+    let unreadable = || guard::internal(format!("table {relation} has no digest"));
+    let name = query::first(&format!(
+        "SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+         WHERE c.oid = {relation}"
+    ))?
+    .ok_or_else(unreadable)?;
+    let mut query = |sql: &str| query::first(sql).map(Option::unwrap_or_default);
+    let Columns { list, has_oids } = text::columns(relation, &mut query)?;
+    // Earlier releases print such values by name, so their digests would contradict this one.
+    if has_oids && !shmem::group().all_run(Release::V0_3) {
+        return Ok(Read {
+            name,
+            ..Read::without_rows(piece, UNKNOWN)
+        });
+    }
+    let hash = format!("hashtextextended(ROW({list})::text COLLATE \"C\", 0)");
+    let digest =
+        format!("hashtextextended(concat_ws(' ', count(*), sum({hash})) COLLATE \"C\", 0)");
+    let key = match piece.is_whole() {
+        true => None,
+        false => Key::of(relation)?,
+    };
+    let sql = match key {
+        None => format!("SELECT {digest} FROM ONLY {name} t"),
+        Some(key) => format!(
+            "WITH {} SELECT concat_ws(' ', {digest}, CASE count(*) WHEN {} THEN
+                (SELECT encode(convert_to(ARRAY[{}]::text, getdatabaseencoding()), 'hex') FROM piece t ORDER BY {} LIMIT 1) END)
+             FROM piece t",
+            key.piece(&name, piece),
+            piece.rows,
+            key.texts,
+            key.backwards,
+        ),
+    };
+    let answer = query::first_of(&sql, Some(relation))?.unwrap_or_default();
+    let mut words = answer.split(' ');
+    let digest = words.next().and_then(|word| word.parse::<i64>().ok());
+    Ok(Read {
+        name,
+        // The other two values have a meaning.
+        digest: (digest.ok_or_else(unreadable)?.cast_unsigned()).clamp(1, DAMAGED - 1),
+        last_key: words.next().map(|key| key.as_bytes().to_vec()),
+    })
+}
