@@ -76,6 +76,7 @@ pub(super) fn forget_failures() -> std::io::Result<()> {
     diverged::remove(data_dir)?;
     crashes::forget(data_dir)?;
     pgr_core::datadir::comparisons::forget(data_dir)?;
+    pgr_core::datadir::holds::forget(data_dir)?;
     resync_files::withdraw(data_dir)?;
     resync_files::forget_inherited(data_dir)?;
     resync_files::settle(data_dir)

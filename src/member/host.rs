@@ -105,7 +105,7 @@ impl PgHost {
             interrupted: None,
             reloads: guc::reloads(),
             moving,
-            transfers: Transfers::default(),
+            transfers: Transfers::restored(),
             long_answers: LongAnswers::default(),
             wake_condition: Default::default(),
             resyncer: None,
@@ -320,7 +320,7 @@ impl Host for PgHost {
         shmem::group().features.fetch_max(level, Ordering::Relaxed);
         let counters = &shmem::sessions().counters;
         counters.replays.store(stats.replays, Ordering::Relaxed);
-        let copy = self.transfers.hold_log(&stats.members);
+        let copy = self.transfers.hold_log(stats);
         News {
             condition: self.condition(flushes, copy),
             commit_delay: guc::commit_delay(),

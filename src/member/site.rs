@@ -102,7 +102,8 @@ pub(super) fn site_of(options: &Options, trust: Trust) -> std::result::Result<Si
             collations::stored()
         },
         // Nothing is cut before the disk has been looked at.
-        log_keep_bytes: guc::log_keep_bytes().unwrap_or(u64::MAX),
+        // Nothing goes before the supervisor knows who needs it.
+        log_keep_bytes: u64::MAX,
         helpers: guc::helpers(),
         pool: guc::max_helpers(),
         backend: Choice::from_env(),

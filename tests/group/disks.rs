@@ -1,10 +1,10 @@
 //! A member whose disk is full or stands still says so, ends its commits, and goes on afterwards.
 
 use crate::health::Health;
-use local_group::server::StopMode;
+use local_group::server::{StopMode, wait_for};
 use postgres::error::SqlState;
 use std::process::Command;
-use support::{TestGroup, await_state, group, group_with, options};
+use support::{Incident, TIMEOUT, TestGroup, await_state, group, group_with, incidents, options};
 
 const TABLES: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 
@@ -155,4 +155,32 @@ fn the_consumer_of_a_failover_slot_leaves_a_member_whose_disk_stands_still() {
         .kill()
         .and_then(|()| consumer.wait())
         .expect("it ends");
+}
+
+#[test]
+fn a_copy_that_does_not_fit_says_so_at_its_start() {
+    let mut options = options(3);
+    options.configuration += "replication_log_keep_size = 64MB\nreplication_compression = off\n";
+    let tables = "CREATE TABLE t (v text); ALTER TABLE t ALTER v SET STORAGE external";
+    let group = group_with("no-room-for-copy", options, tables);
+    let Some(disk) = Disk::mount(&group) else {
+        return;
+    };
+    let first = &group.servers[0];
+    first.stop(StopMode::Fast).expect("stop");
+    let mut client = group.client(2);
+    let megabyte = "INSERT INTO t SELECT repeat('x', 1 << 17) FROM generate_series(1, 8)";
+    for _ in 0..120 {
+        client.batch_execute(megabyte).expect("rows");
+    }
+    let is_short = "SELECT count(*) FROM pg_stat_replication_log WHERE log_bytes < 100 << 20";
+    for other in &group.servers[1..] {
+        group.await_own(other, is_short, 1);
+    }
+    assert!(disk.run("fallocate -l $(($(df -m --output=avail disk | tail -1) - 100))M disk/fill"));
+    group.declare(1, &[Incident::Failure, Incident::Resync]);
+    group.start_quietly(1);
+    let has_reason = || incidents::read(&first.log).find("MB are free beside the old data");
+    wait_for(TIMEOUT, has_reason).unwrap_or_else(|| panic!("{}", first.log_tail(40)));
+    first.stop(StopMode::Fast).expect("stop");
 }

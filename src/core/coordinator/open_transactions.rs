@@ -142,6 +142,14 @@ impl Open {
             .collect()
     }
 
+    /// Bytes of the log since the oldest fragment, when `bytes` have been delivered since the last
+    /// checkpoint.
+    pub fn kept(&self, bytes: u64) -> u64 {
+        let oldest = self.firsts.values().next();
+        let oldest = oldest.and_then(|worker| self.transactions.get(worker));
+        oldest.map_or(0, |t| bytes.wrapping_sub(t.begun))
+    }
+
     /// Index of the log entry with the oldest fragment.
     pub fn oldest_index(&self) -> Option<u64> {
         let oldest = self.by_first_fragment(*self.firsts.first_key_value()?.0)?;

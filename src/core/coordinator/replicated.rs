@@ -43,6 +43,8 @@ pub struct Replicated {
     /// Bytes delivered since the newest checkpoint of this member, regular or not, and the size of
     /// that checkpoint. This field differs between members and must not affect any verdict.
     since_any: (u64, u64),
+    /// Bytes before that checkpoint which it needs for open transactions. They differ likewise.
+    referred: u64,
     certifier: Certifier,
     members: BTreeMap<MemberId, MemberEntry>,
     digests: Digests,
@@ -81,6 +83,7 @@ impl Replicated {
             checkpoint: (0, 0),
             since_checkpoint: 0,
             since_any: (0, 0),
+            referred: 0,
             certifier: Certifier::new(certifier::Config {
                 keys_max: parameters.keys_max,
             }),
@@ -143,10 +146,7 @@ impl Replicated {
     /// Ends the transaction whose first fragment has this position, so that the log gets shorter.
     /// Returns whose it was.
     pub fn end_for_room(&mut self, first: u64) -> Option<(MemberId, Incarnation, FragmentsOf)> {
-        let ended = self.open.end_at(first)?;
-        // The last checkpoint refers to its fragments, so another one is due at once.
-        self.since_any.0 = self.since_any.0.max(u64::MAX / 2);
-        Some(ended)
+        self.open.end_at(first)
     }
 
     /// Index of the log entry with the oldest fragment that waits for its changeset.
@@ -187,15 +187,22 @@ impl Replicated {
         let state = self.encode();
         self.checkpoint = (self.seq, state.len() as u64);
         self.since_checkpoint = 0;
-        self.since_any = (0, state.len() as u64);
+        self.note_checkpoint(state.len());
         state
     }
 
+    fn note_checkpoint(&mut self, size: usize) {
+        self.since_any = (0, size as u64);
+        self.referred = self.open.kept(self.since_checkpoint);
+    }
+
     /// Whether an additional checkpoint is useful and possible. Since the last checkpoint of any
-    /// kind there must be `bytes` bytes, and at least as many as it had.
+    /// kind there must be `bytes` bytes, and at least as many as it had. Or it must free as many,
+    /// because a large transaction has ended.
     pub fn is_long(&self, bytes: u64) -> bool {
         let (since, size) = self.since_any;
-        since >= bytes.max(size) && self.allows_checkpoint()
+        let freed = (since + self.referred).saturating_sub(self.open.kept(self.since_checkpoint));
+        since.max(freed) >= bytes.max(size) && self.allows_checkpoint()
     }
 
     /// Takes an additional checkpoint of this member alone. The positions of regular checkpoints
@@ -203,7 +210,7 @@ impl Replicated {
     pub fn checkpoint_between(&mut self) -> Vec<u8> {
         let (seq, bytes) = self.checkpoint;
         let state = self.encode_as(BETWEEN, &[seq, bytes, self.since_checkpoint]);
-        self.since_any = (0, state.len() as u64);
+        self.note_checkpoint(state.len());
         state
     }
 
@@ -476,6 +483,7 @@ impl Replicated {
             replicated.adopt_rules();
         }
         Ok(Replicated {
+            referred: open.kept(replicated.since_checkpoint),
             open,
             pins,
             last_time,
@@ -530,6 +538,7 @@ impl Replicated {
                     checkpoint: (seq, size),
                     since_checkpoint: 0,
                     since_any: (0, size),
+                    referred: 0,
                     certifier,
                     members,
                     digests,

@@ -5,6 +5,7 @@ use super::event::MemberStats;
 use super::message::Role;
 use super::open_transactions::OpenStats;
 use super::vitals::Time;
+use crate::codec::{fields, variants};
 use crate::gcs::{LogSize, Retention, TICK_MS};
 use crate::ids::{Gid, MemberId};
 use crate::limits::{LOG_KEEP_BYTES, LOG_RESERVE_BYTES};
@@ -19,6 +20,8 @@ const END_PAUSE: Duration = Duration::from_secs(5);
 const RATE_SECONDS: usize = 60;
 /// A whole copy whose server does not join holds the log for a day.
 const HOLD_TICKS: u64 = 86_400_000 / TICK_MS;
+/// The age of a hold is stored once in ten minutes.
+const STORE_TICKS: u64 = 600_000 / TICK_MS;
 
 /// What a server knows of its disk.
 #[derive(Clone, Copy, Default, Debug)]
@@ -95,6 +98,8 @@ pub enum Taker {
     Newcomer,
 }
 
+variants!(Taker { 0 => Member(member), 1 => Newcomer });
+
 #[derive(Debug)]
 struct Hold {
     gid: Gid,
@@ -104,6 +109,13 @@ struct Hold {
     ticks: u64,
 }
 
+fields!(Hold {
+    gid,
+    taker,
+    known,
+    ticks
+});
+
 /// The whole copies of this member whose servers still need the log. Replaying the WAL of a copy
 /// may take hours.
 #[derive(Debug, Default)]
@@ -112,6 +124,8 @@ pub struct Holds {
     /// The highest number of a member so far.
     newest: MemberId,
 }
+
+fields!(Holds { holds, newest });
 
 impl Holds {
     /// Records a copy that has at least this GID.
@@ -124,8 +138,10 @@ impl Holds {
         });
     }
 
-    /// Counts a tick. A member reports its position only when it has got the log.
-    pub fn tick(&mut self, members: &[MemberStats]) {
+    /// Counts a tick. Returns whether the holds should be stored anew. A member reports its
+    /// position only when it has got the log.
+    pub fn tick(&mut self, members: &[MemberStats]) -> bool {
+        let before = self.holds.len();
         let ids = members.iter().map(|m| m.info.id);
         self.newest = ids.fold(self.newest, MemberId::max);
         let mut served = MemberId::default();
@@ -143,6 +159,8 @@ impl Holds {
             };
             !is_over && hold.ticks < HOLD_TICKS
         });
+        let is_due = |hold: &Hold| hold.ticks % STORE_TICKS == 1;
+        self.holds.len() != before || self.holds.iter().any(is_due)
     }
 
     /// The lowest GID after which the log is needed.
@@ -156,6 +174,7 @@ impl Holds {
 mod tests {
     use super::*;
     use crate::changeset::fragment::FragmentsOf;
+    use crate::codec::Codec;
     use crate::gcs::MemberInfo;
 
     const GB: u64 = 1 << 30;
@@ -246,7 +265,11 @@ mod tests {
         holds.add(Gid(20), Taker::Newcomer);
         holds.add(Gid(30), Taker::Member(MemberId(2)));
         let mut after = |members: &[MemberStats]| {
-            (0..3).for_each(|_| holds.tick(members));
+            for _ in 0..3 {
+                if holds.tick(members) {
+                    holds = Holds::decoded(&holds.encoded()).expect("what was stored");
+                }
+            }
             holds.gid().map(|gid| gid.0)
         };
         members.push(member(3, Role::Applies, 0));

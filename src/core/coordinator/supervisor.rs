@@ -21,6 +21,9 @@ use std::time::Duration;
 /// A new member that nobody has reached after this time says so.
 const UNREACHED_TIME: Duration = Duration::from_secs(5);
 
+/// After its start, a member waits so long for the others to tell which copies need its log.
+const HOLDS_TIME: Duration = Duration::from_secs(10);
+
 /// A member whose log has taken no write for so long gives up its locks.
 const STUCK_TIME: Duration = Duration::from_millis(2500);
 /// For so long after its election, a leader looks whether the one before it has vanished.
@@ -92,6 +95,7 @@ pub struct Supervisor {
     /// A GID for which a helper has found no room, and since when.
     lacks_room: Option<(Gid, Time)>,
     growth: Growth,
+    started: Time,
     was_stalled: bool,
     lags: bool,
     /// The last leader that was another member, and when it was that.
@@ -117,6 +121,7 @@ impl Supervisor {
             leader: None,
             lacks_room: None,
             growth: Growth::default(),
+            started: now,
             was_stalled: false,
             lags: false,
             predecessor: None,
@@ -357,7 +362,12 @@ impl Supervisor {
         let keep = space.retention(at.log_size.kept, self.monitor.copy(at.now));
         let rate = self.growth.rate(at.log_size, at.now);
         reports.log.set(at.log_size.kept, keep, rate);
-        duties.push(Duty::Retain(keep));
+        let is_known = |id| id == self.me || self.monitor.has_heard(id);
+        let members = &at.stats.members;
+        let knows_holds = !members.is_empty() && members.iter().all(|m| is_known(m.info.id));
+        if knows_holds || at.now.saturating_sub(self.started) >= HOLDS_TIME {
+            duties.push(Duty::Retain(keep));
+        }
         let open = &at.stats.open_transactions;
         if let Some(first) = self.growth.victim((space, keep), open, at.now) {
             let problem =

@@ -215,6 +215,12 @@ impl Monitor {
             .min()
     }
 
+    /// Whether a member has told its vitals.
+    #[must_use]
+    pub fn has_heard(&self, member: MemberId) -> bool {
+        self.heard.contains_key(&member)
+    }
+
     /// The lowest GID after which the copy of any member needs the log. Any member may lead when it
     /// joins.
     #[must_use]

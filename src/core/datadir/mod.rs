@@ -7,6 +7,7 @@ pub mod crashes;
 pub mod database_list;
 pub mod diverged;
 pub mod group_file;
+pub mod holds;
 pub mod left_group;
 pub mod postponed;
 pub mod replayed;

@@ -5,11 +5,11 @@ use crate::pg::background::Background;
 use crate::pg::{backend, elog, guc, shmem, slots, sys};
 use crate::process::founding;
 use bytes::Bytes;
-use pgr_core::coordinator::MemberStats;
+use pgr_core::coordinator::Stats;
 use pgr_core::coordinator::retention::{Holds, Taker};
 use pgr_core::coordinator::transfer::{Frame, OFFER, Receiving, Sending};
 use pgr_core::datadir::group_file::State;
-use pgr_core::datadir::{resync_files, room};
+use pgr_core::datadir::{holds, resync_files, room};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId, Oid};
 use pgr_core::limits::COPIES_MAX;
@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 /// Why a receiver closes a transfer that has worked.
 const WHOLE: &str = "it is whole";
-/// `pgr join` has a slot whose name begins like this, while it takes its base backup.
+/// `pgr join` has a slot whose name begins like this, until its server has joined.
 const JOIN_SLOT: &[u8] = b"pgr_join_";
 /// When so much of a copy has been passed on, the remains of earlier ones are gone.
 const BEGUN_BYTES: u64 = 2 << 20;
@@ -130,13 +130,21 @@ pub struct Transfers {
     /// How the last copy that this member took has ended.
     outcome: Option<Result<(), String>>,
     holds: Holds,
-    /// While `pgr join` takes a base backup: the GID when it began.
+    /// While `pgr join` runs: the GID when it began.
     backup: Option<Gid>,
     frames: Vec<(MemberId, Bytes)>,
     guest_frames: Vec<(u64, Bytes)>,
 }
 
 impl Transfers {
+    /// Begins an incarnation. The copies of earlier ones go on holding the log.
+    pub fn restored() -> Transfers {
+        Transfers {
+            holds: holds::read(Path::new(shmem::DATA_DIR)),
+            ..Transfers::default()
+        }
+    }
+
     fn send(&mut self, (to, transfer): Peer, frame: &Frame) {
         match to {
             TransferEnd::Member(to) => self.frames.push((to, frame.encode(transfer))),
@@ -327,13 +335,21 @@ impl Transfers {
     }
 
     /// Counts a tick. Returns the lowest GID after which a copy of this server needs the group log.
-    pub fn hold_log(&mut self, members: &[MemberStats]) -> Option<Gid> {
-        self.holds.tick(members);
+    pub fn hold_log(&mut self, stats: &Stats) -> Option<Gid> {
+        // Before that, the list of members may be one of the past.
+        if stats.state == GroupState::Online
+            && self.holds.tick(&stats.members)
+            && let Err(error) = holds::write(Path::new(shmem::DATA_DIR), &self.holds)
+        {
+            let text =
+                format!("replication group: could not store which copies keep the log: {error}");
+            elog::log(sys::LOG, &text);
+        }
         let is_of_join = |slot: &slots::LocalSlot| slot.name.as_bytes().starts_with(JOIN_SLOT);
         if slots::all().iter().any(is_of_join) {
             self.backup.get_or_insert_with(|| shmem::order().shown());
-        } else if let Some(gid) = self.backup.take() {
-            self.holds.add(gid, Taker::Newcomer);
+        } else {
+            self.backup = None;
         }
         let places = (0..COPIES_MAX).filter(|place| self.giving[*place].is_some());
         let others = self.holds.gid().into_iter().chain(self.backup);

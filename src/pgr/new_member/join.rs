@@ -25,9 +25,16 @@ const LOCATIONS: &str =
 
 /// The checkpoint of another backup can remove WAL before pg_basebackup has made its slot. This
 /// one keeps it as long as the session lasts. It leaves a slot for each backup that has begun.
+/// While a slot has such a name, the members also keep the group log.
 const KEEP_WAL: &str = "SELECT pg_create_physical_replication_slot('pgr_join_' || pg_backend_pid(), true, true)
-    WHERE 2 * (SELECT count(*) + 1 FROM pg_replication_slots) <= current_setting('max_replication_slots')::int4";
-const FREE_WAL: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE active_pid = pg_backend_pid()";
+    WHERE (SELECT count(*) + count(*) FILTER (WHERE slot_name ^@ 'pgr_join_') + 2 FROM pg_replication_slots)
+        <= current_setting('max_replication_slots')::int4";
+/// This slot takes the other one's place, and keeps no WAL.
+const KEEP_LOG: &str =
+    "SELECT pg_create_physical_replication_slot('pgr_join_log_' || pg_backend_pid(), false, true)
+    FROM pg_replication_slots WHERE active_pid = pg_backend_pid()";
+const FREE_WAL: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+    WHERE active_pid = pg_backend_pid() AND restart_lsn IS NOT NULL";
 
 /// Copies a member, configures and starts the copy, and waits until it is in step.
 pub fn join(request: &Request, votes: bool) -> Result<()> {
@@ -58,10 +65,12 @@ pub fn join(request: &Request, votes: bool) -> Result<()> {
 
     say("copying the data");
     let mappings = map_tablespaces(&mut source, &plan, &mut say)?;
-    source.query(KEEP_WAL)?;
+    if source.query(KEEP_WAL)?.is_empty() {
+        say("the source has too few free replication slots to keep the group log for this copy");
+    }
     copy(&source.conninfo, &plan.data, &mappings)?;
-    // If the session has ended meanwhile, so has the slot.
-    let _ = source.query(FREE_WAL);
+    // If the session has ended meanwhile, so has the slot. Without a free one, the first one stays.
+    let _ = source.query(KEEP_LOG).and_then(|_| source.query(FREE_WAL));
     for (name, content) in outside_files {
         say(&format!(
             "the source has {name} elsewhere; the copy has it in its data directory"

@@ -92,6 +92,16 @@ fn the_log_stays_short_although_a_large_transaction_is_always_open() {
 }
 
 #[test]
+fn the_log_of_a_large_transaction_goes_when_it_ends() {
+    let group = group("size-ended", 2);
+    for end in ["COMMIT", "ROLLBACK"] {
+        let mut large = open(&group, 1, "passing", KEEP_MB + 40);
+        large.batch_execute(end).expect(end);
+        await_log_below(&group, 2, KEEP_MB + 20);
+    }
+}
+
+#[test]
 fn a_short_absence_at_the_end_of_a_long_transaction_needs_no_copy() {
     let group = group("size-absence", 3);
     let mut long = open(&group, 1, "kept", 3);
@@ -183,6 +193,17 @@ fn a_copy_holds_the_log_on_all_members_until_its_server_has_joined() {
     write(&group, KEEP_MB + 40);
     let held = "SELECT count(copy_gid) FROM pg_stat_replication_log";
     assert_eq!([1, 2].map(|number| value(&group, number, held)), [1, 1]);
+    // One of these has given the copy, and the other one has only heard of it.
+    for number in [1, 2] {
+        let member = group.member(number).expect("member");
+        member.stop(StopMode::Fast).expect("stop");
+        group.start(number);
+        group.await_own(member, held, 1);
+    }
+    write(&group, 20);
+    for number in [1, 2] {
+        assert!(value(&group, number, LOG_MB) >= KEEP_MB + 60);
+    }
     group.start_quietly(3);
     group.await_resync(third, 4);
     assert_eq!(copies(&group), 1);
@@ -191,6 +212,18 @@ fn a_copy_holds_the_log_on_all_members_until_its_server_has_joined() {
         await_log_below(&group, number, KEEP_MB + 20);
     }
     group.assert_identical();
+}
+
+#[test]
+fn the_slot_of_a_join_holds_the_log_only_while_its_session_lasts() {
+    let group = group("size-join", 2);
+    let mut join = group.client(1);
+    let slot = "SELECT pg_create_physical_replication_slot('pgr_join_log_1', false, true)";
+    join.batch_execute(slot).expect(slot);
+    let held = "SELECT count(copy_gid) FROM pg_stat_replication_log";
+    group.running().for_each(|s| group.await_own(s, held, 1));
+    drop(join);
+    group.running().for_each(|s| group.await_own(s, held, 0));
 }
 
 #[test]

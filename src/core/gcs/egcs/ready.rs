@@ -83,10 +83,12 @@ impl Node {
         let done = needless.min(log.persisted);
         let followers = self.raft.raft.prs().iter().filter(|_| self.is_leader());
         let everywhere = followers.map(|(_, p)| p.matched).fold(done, u64::min);
+        // After a pause, deliveries go on in the segment that was read last.
+        let read = everywhere.min(log.applied);
         let store = self.raft.mut_store();
         store.trim(everywhere, LOG_CACHE_BYTES_MIN);
         store.trim(done, LOG_CACHE_BYTES_MAX);
-        store.release_read(everywhere);
+        store.release_read(read);
     }
 
     /// Sends own messages to the leader. A new leader gets all of them again.

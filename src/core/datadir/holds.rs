@@ -1,0 +1,29 @@
+//! The copies that this member has given, and whose servers still need the group log.
+
+use super::group_file::{self, DIR};
+use crate::codec::Codec;
+use crate::coordinator::retention::Holds;
+use std::path::Path;
+use std::{fs, io};
+
+const FILE: &str = "holds";
+
+/// Reads them. A file that can't be read has none, which may cost another copy.
+#[must_use]
+pub fn read(data_dir: &Path) -> Holds {
+    let bytes = fs::read(data_dir.join(DIR).join(FILE)).unwrap_or_default();
+    Holds::decoded(&bytes).unwrap_or_default()
+}
+
+/// Replaces them.
+pub fn write(data_dir: &Path, holds: &Holds) -> io::Result<()> {
+    group_file::replace(&data_dir.join(DIR), FILE, &holds.encoded())
+}
+
+/// Removes those of a group that has ended.
+pub fn forget(data_dir: &Path) -> io::Result<()> {
+    match fs::remove_file(data_dir.join(DIR).join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
