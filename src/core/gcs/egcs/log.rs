@@ -212,6 +212,9 @@ impl HardState {
 }
 
 impl Checkpoint {
+    /// Added to the encoded `seq` if `refers_to` follows the state.
+    const REFERS: u64 = 1 << 63;
+
     /// The first checkpoint of a group, whose only member votes.
     pub fn birth(member: MemberId, address: &str, gid: Gid, state: Bytes) -> Self {
         Self {
@@ -240,7 +243,8 @@ impl Checkpoint {
     /// Appends all fields. The bytes depend only on the value, so they are equal on all members.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(self.size_hint());
-        for v in [self.index, self.term, self.seq, self.gid.0] {
+        let seq = self.seq | self.refers_to.map_or(0, |_| Self::REFERS);
+        for v in [self.index, self.term, seq, self.gid.0] {
             out.extend_from_slice(&v.to_le_bytes());
         }
         out.extend_from_slice(&self.skip.to_le_bytes());
@@ -263,7 +267,7 @@ impl Checkpoint {
         out.extend(self.refers_to.into_iter().flat_map(u64::to_le_bytes));
     }
 
-    /// Decodes what [`Checkpoint::encode`] wrote. Nothing may follow it.
+    /// Decodes what [`Checkpoint::encode`] wrote.
     pub fn decode(f: &mut Fields) -> Result<Self, CodecError> {
         let (index, term, seq, gid) = (
             f.get::<u64>()?,
@@ -296,19 +300,19 @@ impl Checkpoint {
             return Err(CodecError::Value);
         }
         let state = f.bytes(CHECKPOINT_BYTES_MAX)?;
-        let refers_to = (f.left() > 0).then(|| f.get::<u64>()).transpose()?;
+        let refers_to = (seq & Self::REFERS != 0).then(|| f.get::<u64>());
         Ok(Self {
             index,
             term,
             skip,
-            seq,
+            seq: seq & !Self::REFERS,
             gid,
             next_member,
             members,
             guest,
             seen,
             state,
-            refers_to,
+            refers_to: refers_to.transpose()?,
         })
     }
 }
