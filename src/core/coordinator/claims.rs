@@ -166,6 +166,7 @@ impl Replicated {
         };
         let (floor, snapshot) = (self.floor(), header.snapshot_gid);
         let is_strict = header.flags & FLAG_STRICT != 0;
+        let has_rules = self.has_rules();
         move |mut key| {
             let is_of_catalog = key.relation < FIRST_NORMAL_OID;
             let is_guarded = key.lock_gid
@@ -175,11 +176,12 @@ impl Replicated {
                     from
                 };
             let is_of_row = key.flags & KEY_RELATION == 0;
+            let is_old_row = is_of_row && key.lock_gid < floor;
             // A reader may lack the group's lock, and then refer to the table in a schema change.
             let may_shorten = if is_schema {
-                stands_for_rows(&key, database)
+                stands_for_rows(&key, database) || is_old_row && has_rules
             } else {
-                !is_of_row || key.lock_gid < floor
+                !is_of_row || is_old_row
             };
             if is_guarded && key.flags & KEY_READ == 0 && may_shorten {
                 key.lock_gid = snapshot;

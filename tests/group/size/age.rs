@@ -12,12 +12,14 @@ const TABLES: &str = "DO $$ BEGIN
             EXECUTE format('CREATE TABLE t%s (id int4 PRIMARY KEY, v int4); INSERT INTO t%1$s VALUES (1, 1)', i);
         END LOOP;
     END $$;
+    CREATE TABLE parent (id int4 PRIMARY KEY); INSERT INTO parent VALUES (1), (2);
+    CREATE TABLE child (id int4 PRIMARY KEY REFERENCES parent);
     CREATE TABLE counts (n int4); CREATE MATERIALIZED VIEW m AS TABLE t2;
     ALTER TABLE t3 ADD CONSTRAINT c CHECK (v > 0) NOT VALID";
 const KEYS_OF_BUSY: usize = 30 * 500;
 
 const JOBS: [&str; 9] = [
-    "CREATE INDEX ON t0 (v)",
+    "CREATE INDEX ON t0 (v); DELETE FROM parent WHERE id = 2",
     "ALTER TABLE t1 ALTER v TYPE int8",
     "REFRESH MATERIALIZED VIEW m",
     "ALTER TABLE t3 VALIDATE CONSTRAINT c",
@@ -50,6 +52,7 @@ fn only_a_conflict_fails_a_transaction_that_is_older_than_all_remembered_keys() 
     let losers = [begun(&skew(9, 10)), begun(&skew(12, 11))];
     group.execute(1, &format!("{}; COMMIT", skew(10, 9)));
     group.execute(1, "COMMIT PREPARED 'p'");
+    group.execute(1, "INSERT INTO child VALUES (1)");
 
     let mut client = group.client(1);
     let lock_all = "INSERT INTO counts SELECT count(*) FROM (SELECT FROM busy FOR KEY SHARE) s";
