@@ -56,9 +56,12 @@ const CHANGES_PER_PASS: u32 = 1440;
 /// How long a member is waited for, beside ten times as long as this one needed.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a process needs that reads a whole table with one snapshot.
-const SCAN_SETTINGS: [(&str, &str); 5] = [
+/// What a process needs that reads a whole table with one snapshot. Its searches by key must take
+/// the index, and its rows must come from the heap.
+const SCAN_SETTINGS: [(&str, &str); 7] = [
     ("default_transaction_isolation", "repeatable read"),
+    ("enable_indexonlyscan", "off"),
+    ("enable_seqscan", "off"),
     ("lock_timeout", "0"),
     ("max_parallel_workers_per_gather", "0"),
     ("statement_timeout", "0"),
@@ -264,10 +267,16 @@ pub fn main() -> Result<()> {
         if let Some((gid, relation)) = shmem::chores().checks.question.asked() {
             let stored = Progress::read(data_dir()).filter(|progress| progress.gid == gid);
             let piece = stored.and_then(|progress| progress.asked);
-            checker.read(
-                gid,
-                piece.map_or(Piece::whole(0, relation), |(_, piece)| piece),
-            )?;
+            // Earlier releases ask for whole tables, and that is not stored.
+            let is_whole = !shmem::group().all_run(Release::V0_6);
+            match piece {
+                Some((_, piece)) => checker.read(gid, piece)?,
+                None if is_whole => checker.read(gid, Piece::whole(0, relation))?,
+                None => {
+                    checks.question.close(gid);
+                    does_not_know(gid)?;
+                }
+            }
         }
         if checks.is_announced.swap(0, Ordering::SeqCst) == 1 {
             announced = Instant::now();
@@ -299,6 +308,8 @@ struct Own {
     /// How long it took.
     took: Duration,
     since: Instant,
+    /// The members that have answered with the same digest.
+    equal: Vec<MemberId>,
     is_judged: bool,
 }
 
@@ -340,6 +351,7 @@ impl Checker<'_> {
             read,
             took: since.elapsed(),
             since: self.heard,
+            equal: Vec::new(),
             is_judged: false,
         });
         say(Content::Answer { gid, digest })
@@ -384,8 +396,15 @@ impl Checker<'_> {
             ),
         }
         own.is_judged = true;
+        let equal = digests
+            .iter()
+            .filter(|(_, digest)| *digest == own.read.digest);
+        own.equal = equal.map(|(member, _)| *member).collect();
+        let has_read_all = own.read.last_key.is_none()
+            && own.read.digest != UNKNOWN
+            && own.piece.follows_on(shmem::group().me());
         let is_equal = match finding {
-            Finding::Equal if own.read.last_key.is_none() => true,
+            Finding::Equal if has_read_all => true,
             Finding::Equal | Finding::Open | Finding::Unknown => return Ok(Some(finding)),
             Finding::Wrong | Finding::Others(_) | Finding::Undecided => false,
         };

@@ -13,7 +13,8 @@ pub const DAMAGED: u64 = u64::MAX;
 const PIECE_TIME: Duration = Duration::from_secs(1);
 const FIRST_ROWS: u32 = 10_000;
 
-/// Some rows of a table, in the order of its primary key.
+/// Some rows of a table, in the order of its primary key. That order misses rows which the key's
+/// index lacks, so each member also looks for such rows in some of its own pages.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Piece {
     /// The groups of tables that its pass reads, one bit for each.
@@ -25,13 +26,22 @@ pub struct Piece {
     /// Empty, or the key after which they begin: its text in hexadecimal digits. All rows up to it
     /// were equal.
     pub after: Vec<u8>,
+    /// The members that have had those equal rows.
+    pub members: Vec<MemberId>,
+    /// The first page to look at.
+    pub page: u32,
+    /// One page is looked at for so many rows.
+    pub rows_per_page: u32,
 }
 
 crate::codec::fields!(Piece {
     groups,
     relation,
     rows,
-    after
+    after,
+    members,
+    page,
+    rows_per_page
 });
 
 impl Piece {
@@ -47,22 +57,40 @@ impl Piece {
 
     /// The first rows of a table.
     #[must_use]
-    pub fn first(groups: u32, relation: u32) -> Piece {
+    pub fn first(groups: u32, relation: u32, rows_per_page: u32) -> Piece {
         Piece {
             rows: FIRST_ROWS,
+            rows_per_page,
             ..Piece::whole(groups, relation)
         }
     }
 
-    /// The piece after this one, which ended with `key` and `took` so long to read.
+    /// The piece after this one, which ended with `key`, `took` so long to read, and was the same
+    /// on the `equal` members.
     #[must_use]
-    pub fn next(&self, key: &[u8], took: Duration) -> Piece {
+    pub fn next(&self, key: &[u8], took: Duration, equal: &[MemberId]) -> Piece {
         let factor = PIECE_TIME.div_duration_f64(took).min(2.0);
+        let members = equal.iter().copied();
         Piece {
             rows: ((f64::from(self.rows) * factor) as u32).max(1),
             after: key.to_vec(),
+            members: members.filter(|member| self.follows_on(*member)).collect(),
+            page: self.end_page(),
             ..*self
         }
+    }
+
+    /// The page after the last one to look at. The last piece of a table looks at all that follow.
+    #[must_use]
+    pub fn end_page(&self) -> u32 {
+        let pages = self.rows.div_ceil(self.rows_per_page.max(1));
+        self.page.saturating_add(pages)
+    }
+
+    /// Whether all rows before it were compared on a member.
+    #[must_use]
+    pub fn follows_on(&self, member: MemberId) -> bool {
+        self.after.is_empty() || self.members.contains(&member)
     }
 
     /// Whether it needs no key.
@@ -126,9 +154,15 @@ impl Content {
             Content::Ask { relation } => format!("ask {relation}"),
             Content::AskPiece(piece) => {
                 let after = String::from_utf8_lossy(&piece.after);
+                let members = piece.members.iter().map(|member| format!(" {}", member.0));
                 format!(
-                    "piece {} {} {} {after}",
-                    piece.groups, piece.relation, piece.rows
+                    "piece {} {} {} {} {} {after}{}",
+                    piece.groups,
+                    piece.relation,
+                    piece.rows,
+                    piece.page,
+                    piece.rows_per_page,
+                    String::from_iter(members)
                 )
             }
             Content::End => "end".into(),
@@ -152,14 +186,25 @@ impl Content {
                 relation: Oid(relation.parse().ok()?),
             }),
             // The key becomes a part of a query.
-            ["piece", groups, relation, rows, after]
-                if after.bytes().all(|byte| byte.is_ascii_hexdigit()) =>
-            {
+            [
+                "piece",
+                groups,
+                relation,
+                rows,
+                page,
+                rows_per_page,
+                after,
+                ref members @ ..,
+            ] if after.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
                 Some(Content::AskPiece(Piece {
                     groups: groups.parse().ok()?,
                     relation: relation.parse().ok()?,
                     rows: rows.parse().ok()?,
                     after: after.into(),
+                    members: (members.iter().map(|id| id.parse().ok().map(MemberId)))
+                        .collect::<Option<_>>()?,
+                    page: page.parse().ok()?,
+                    rows_per_page: rows_per_page.parse().ok()?,
                 }))
             }
             ["end"] => Some(Content::End),
@@ -212,7 +257,8 @@ pub fn judge(own: u64, answers: &[(MemberId, u64)], voters: &[(MemberId, bool)])
         .filter(|(_, digest)| *digest != UNKNOWN)
         .collect();
     let support = |digest: u64| known.iter().filter(|k| k.1 == digest).count();
-    let majority = known.iter().find(|k| support(k.1) * 2 > voters.len());
+    // Members that can't read a table must not outvote the last one that can.
+    let majority = (known.iter()).find(|k| k.1 != DAMAGED && support(k.1) * 2 > voters.len());
     if majority.is_some_and(|m| own != UNKNOWN && own != m.1) {
         return Finding::Wrong;
     }
@@ -241,8 +287,9 @@ mod tests {
 
     #[test]
     fn pieces_grow_until_they_take_a_second_and_their_keys_stay_digits() {
-        let first = Piece::first(3, 16384);
-        let next = |millis| first.next(b"7b317d", Duration::from_millis(millis));
+        let first = Piece::first(3, 16384, 70);
+        let both = [MemberId(1), MemberId(12)];
+        let next = |millis| first.next(b"7b317d", Duration::from_millis(millis), &both);
         assert_eq!(
             [0, 800, 10_000].map(|ms| next(ms).rows),
             [20_000, 12_500, 1000]
@@ -250,7 +297,25 @@ mod tests {
         for content in [next(0), first.clone()].map(Content::AskPiece) {
             assert_eq!(Content::decode(content.encode().as_bytes()), Some(content));
         }
-        assert_eq!(Content::decode(b"piece 3 16384 5 7b'"), None);
+        assert_eq!(Content::decode(b"piece 3 16384 5 0 1 7b'"), None);
+    }
+
+    #[test]
+    fn pieces_leave_out_no_page_and_know_who_has_missed_one() {
+        let [one, two] = [1, 2].map(MemberId);
+        let first = Piece::first(3, 16384, 70);
+        let second = first.next(b"31", PIECE_TIME, &[one]);
+        let third = second.next(b"32", PIECE_TIME, &[one, two]);
+        assert_eq!([first.page, second.page, third.page], [0, 143, 286]);
+        assert!(first.follows_on(two) && third.follows_on(one) && !third.follows_on(two));
+    }
+
+    #[test]
+    fn damaged_members_do_not_outvote_a_sound_one() {
+        let digests = answers(&[DAMAGED, DAMAGED, 7]);
+        for own in [7, DAMAGED] {
+            assert_eq!(judge(own, &digests, &THREE), Finding::Undecided);
+        }
     }
 
     const THREE: [(MemberId, bool); 3] = [

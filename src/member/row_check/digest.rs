@@ -3,7 +3,7 @@
 //! Members store rows in different places, so a piece is a run of rows in the order of the primary
 //! key. A table without a suitable key is read whole.
 
-use crate::pg::guard::{self, Result};
+use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{query, shmem};
 use pgr_core::coordinator::row_check::{DAMAGED, Piece, UNKNOWN};
 use pgr_core::mode::Release;
@@ -38,10 +38,14 @@ struct Key {
     columns: String,
     /// Their values in an array of text that is called `k`.
     values: String,
-    /// The columns as text.
+    /// The columns under the names `k1`, `k2` and so on.
+    renamed: String,
+    /// Those as text.
     texts: String,
     /// Their order from the end.
     backwards: String,
+    /// Their names in a table that is called `u`.
+    others: String,
 }
 
 impl Key {
@@ -60,15 +64,20 @@ impl Key {
         Ok(Some(Key {
             columns,
             values: list("(SELECT k[%2$s]::%3$I FROM start)")?.unwrap_or_default(),
-            texts: list("t.%1$I::text")?.unwrap_or_default(),
-            backwards: list("t.%1$I DESC")?.unwrap_or_default(),
+            renamed: list("t.%1$I AS k%2$s")?.unwrap_or_default(),
+            texts: list("t.k%2$s::text")?.unwrap_or_default(),
+            backwards: list("t.k%2$s DESC")?.unwrap_or_default(),
+            others: list("u.%1$I")?.unwrap_or_default(),
         }))
     }
 
-    /// Queries for WITH. The one that is called `piece` has the rows of the piece.
-    fn piece(&self, table: &str, piece: &Piece) -> String {
+    /// Queries for WITH. The one that is called `piece` has the key and the `hash` of each row.
+    fn piece(&self, table: &str, hash: &str, piece: &Piece) -> String {
         let Key {
-            columns, values, ..
+            columns,
+            values,
+            renamed,
+            ..
         } = self;
         let limit = match piece.rows {
             0 => "ALL".into(),
@@ -84,8 +93,29 @@ impl Key {
             ),
         };
         format!(
-            "{start} piece AS (SELECT * FROM ONLY {table} t {condition} ORDER BY {columns} LIMIT {limit})"
+            "{start} piece AS (SELECT {renamed}, {hash} AS hash FROM ONLY {table} t {condition} ORDER BY {columns} LIMIT {limit})"
         )
+    }
+
+    /// Fails if the pages of a piece have a row that its key does not lead to.
+    fn check_pages(&self, table: &str, piece: &Piece, is_last: bool) -> Result<()> {
+        let Key {
+            columns, others, ..
+        } = self;
+        let end = if is_last { u32::MAX } else { piece.end_page() };
+        // IS TRUE keeps the search from going by the position instead of the index.
+        let sql = format!(
+            "SELECT min(t.ctid) FROM ONLY {table} t WHERE t.ctid >= '({},0)' AND t.ctid < '({end},0)'
+             AND NOT EXISTS (SELECT FROM ONLY {table} u WHERE ROW({others}) = ROW({columns}) AND (u.ctid = t.ctid) IS TRUE)",
+            piece.page
+        );
+        match query::first_of(&sql, Some(piece.relation))? {
+            None => Ok(()),
+            Some(row) => Err(PgError::new(
+                "XX002",
+                format!("the primary key of table {table} lacks the row at {row}"),
+            )),
+        }
     }
 }
 
@@ -108,19 +138,21 @@ pub(super) fn read(piece: &Piece) -> Result<Read> {
         });
     }
     let hash = format!("hashtextextended(ROW({list})::text COLLATE \"C\", 0)");
-    let digest =
-        format!("hashtextextended(concat_ws(' ', count(*), sum({hash})) COLLATE \"C\", 0)");
+    let digest = |hash: &str| {
+        format!("hashtextextended(concat_ws(' ', count(*), sum({hash})) COLLATE \"C\", 0)")
+    };
     let key = match piece.is_whole() {
         true => None,
         false => Key::of(relation)?,
     };
-    let sql = match key {
-        None => format!("SELECT {digest} FROM ONLY {name} t"),
+    let sql = match &key {
+        None => format!("SELECT {} FROM ONLY {name} t", digest(&hash)),
         Some(key) => format!(
-            "WITH {} SELECT concat_ws(' ', {digest}, CASE count(*) WHEN {} THEN
+            "WITH {} SELECT concat_ws(' ', {}, CASE count(*) WHEN {} THEN
                 (SELECT encode(convert_to(ARRAY[{}]::text, getdatabaseencoding()), 'hex') FROM piece t ORDER BY {} LIMIT 1) END)
              FROM piece t",
-            key.piece(&name, piece),
+            key.piece(&name, &hash, piece),
+            digest("hash"),
             piece.rows,
             key.texts,
             key.backwards,
@@ -129,10 +161,14 @@ pub(super) fn read(piece: &Piece) -> Result<Read> {
     let answer = query::first_of(&sql, Some(relation))?.unwrap_or_default();
     let mut words = answer.split(' ');
     let digest = words.next().and_then(|word| word.parse::<i64>().ok());
+    let last_key = words.next().map(|key| key.as_bytes().to_vec());
+    if let Some(key) = key {
+        key.check_pages(&name, piece, last_key.is_none())?;
+    }
     Ok(Read {
         name,
         // The other two values have a meaning.
         digest: (digest.ok_or_else(unreadable)?.cast_unsigned()).clamp(1, DAMAGED - 1),
-        last_key: words.next().map(|key| key.as_bytes().to_vec()),
+        last_key,
     })
 }

@@ -65,6 +65,13 @@ fn first(sql: &str) -> Result<Option<u32>> {
     Ok(first.and_then(|number| number.parse().ok()))
 }
 
+fn rows_per_page(relation: u32) -> Result<u32> {
+    let sql = format!(
+        "SELECT floor(greatest(reltuples / greatest(relpages, 1), 1))::int8 FROM pg_class WHERE oid = {relation}"
+    );
+    Ok(first(&sql)?.unwrap_or(1))
+}
+
 impl Pass {
     /// Begins a pass in this database, or goes on with one. Returns `None` if there is no table to
     /// read.
@@ -146,7 +153,7 @@ impl Pass {
             && shmem::group().all_run(Release::V0_6)
             && have_one_order();
         Ok(Some(match has_pieces {
-            true => Piece::first(self.groups, relation),
+            true => Piece::first(self.groups, relation, rows_per_page(relation)?),
             false => Piece::whole(self.groups, relation),
         }))
     }
@@ -155,7 +162,15 @@ impl Pass {
         self.asked = None;
         let Some(own) = &checker.own else { return };
         match (finding, &own.read.last_key) {
-            (Finding::Equal, Some(key)) => self.rest = Some(self.last.next(key, own.took)),
+            (Finding::Equal, Some(key)) => {
+                self.rest = Some(self.last.next(key, own.took, &own.equal));
+            }
+            // A member that has come back in the middle of the table.
+            (Finding::Equal, None) if !own.equal.iter().all(|m| self.last.follows_on(*m)) => {
+                let last = &self.last;
+                let again = Piece::first(last.groups, last.relation, last.rows_per_page);
+                self.unknown.push_back(again);
+            }
             (Finding::Equal, None) => self.equal += 1,
             (Finding::Open | Finding::Unknown, _) => self.unknown.push_back(self.last.clone()),
             (Finding::Wrong | Finding::Others(_) | Finding::Undecided, _) => self.others += 1,

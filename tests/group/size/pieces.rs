@@ -1,13 +1,15 @@
 //! Large tables are compared in pieces, and a view tells when.
 
 use super::value;
-use local_group::server::wait_for;
+use local_group::server::{StopMode, wait_for};
 use pgr_core::datadir::comparisons::Progress;
 use support::{COUNTS_GIDS, TIMEOUT, TestGroup, group_with, incidents, options};
 
-/// Its key has text that needs quotes, and its rows take more pages than are read at once.
+/// Its key has text that needs quotes, and its rows take more pages than are read at once. Its
+/// virtual column can't be computed.
 const TABLE: &str = r#"CREATE TABLE t ("a b" text, id int8, v int4, PRIMARY KEY ("a b", id)) WITH (fillfactor = 10);
     INSERT INTO t SELECT '"{'', \' || i % 7, i, 0 FROM generate_series(1, 45000) i; ANALYZE t;
+    ALTER TABLE t ADD w int4 GENERATED ALWAYS AS (1 / v) VIRTUAL;
     CREATE TABLE small (id int4 PRIMARY KEY)"#;
 const RESULTS: &str =
     "SELECT count(*) FROM pg_stat_replication_comparisons WHERE relname IN ('t', 'small')";
@@ -64,4 +66,28 @@ fn a_difference_in_the_last_piece_is_found() {
     set_interval(&group, "1s");
     let differs = format!("{RESULTS} AND was_equal = (relname = 'small')");
     group.await_own(group.member(1).expect("member"), &differs, 2);
+}
+
+#[test]
+fn rows_that_the_primary_key_lacks_are_found() {
+    let group = group("size-lost-write", 2);
+    let second = group.member(2).expect("member");
+    let path = group
+        .client(2)
+        .query_one("SELECT pg_relation_filepath('t')", &[]);
+    let path = second.data.join(path.expect("a path").get::<_, &str>(0));
+    second.stop(StopMode::Fast).expect("stop");
+    let before = std::fs::read(&path).expect("read");
+    group.start(2);
+    group.execute(1, "DELETE FROM t WHERE id = 30000");
+    group.wait_in_step(TIMEOUT).expect("in step");
+    group.execute(2, "VACUUM (INDEX_CLEANUP ON) t");
+    // The disk loses the writes to the table, but not those to its index.
+    second.stop(StopMode::Fast).expect("stop");
+    std::fs::write(&path, before).expect("write");
+    group.start(2);
+    set_interval(&group, "1s");
+    let differs = format!("{RESULTS} AND was_equal = (relname = 'small')");
+    group.await_own(group.member(1).expect("member"), &differs, 2);
+    assert!(incidents::read(&second.log).contains("lacks the row at"));
 }
