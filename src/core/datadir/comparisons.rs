@@ -5,8 +5,8 @@
 
 use super::group_file::DIR;
 use crate::codec::{Codec, fields};
-use crate::coordinator::row_check::Piece;
 use crate::ids::Gid;
+use crate::row::piece::Piece;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};

@@ -2,7 +2,6 @@
 
 use super::group_file::{self, DIR};
 use crate::codec::Codec;
-use crate::coordinator::retention::Holds;
 use std::path::Path;
 use std::{fs, io};
 
@@ -10,13 +9,13 @@ const FILE: &str = "holds";
 
 /// Reads them. A file that can't be read has none, which may cost another copy.
 #[must_use]
-pub fn read(data_dir: &Path) -> Holds {
+pub fn read<Holds: Codec + Default>(data_dir: &Path) -> Holds {
     let bytes = fs::read(data_dir.join(DIR).join(FILE)).unwrap_or_default();
     Holds::decoded(&bytes).unwrap_or_default()
 }
 
 /// Replaces them.
-pub fn write(data_dir: &Path, holds: &Holds) -> io::Result<()> {
+pub fn write(data_dir: &Path, holds: &impl Codec) -> io::Result<()> {
     group_file::replace(&data_dir.join(DIR), FILE, &holds.encoded())
 }
 

@@ -5,5 +5,6 @@ pub mod hash;
 pub mod image;
 pub mod layout;
 pub mod packed;
+pub mod piece;
 pub mod text;
 pub mod tuple;

@@ -5,8 +5,9 @@
 
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{query, shmem};
-use pgr_core::coordinator::row_check::{DAMAGED, Piece, UNKNOWN};
+use pgr_core::coordinator::row_check::{DAMAGED, UNKNOWN};
 use pgr_core::mode::Release;
+use pgr_core::row::piece::Piece;
 use pgr_core::row::text::{self, Columns};
 
 /// The types of keys whose order and text are the same on all members.

@@ -1,13 +1,16 @@
 //! The questions of the member that leads.
 
-use super::{Checker, IDLE, data_dir, leads, numbers, say};
+use super::checker::{Checker, IDLE};
+use super::messages::say;
+use super::stored::data_dir;
 use crate::pg::guard::Result;
 use crate::pg::{elog, query, shmem, sys, transaction};
-use crate::process::membership;
-use pgr_core::coordinator::row_check::{Content, Finding, Piece};
+use crate::process::{databases, membership};
+use pgr_core::coordinator::row_check::{Content, Finding};
 use pgr_core::datadir::comparisons::Progress;
 use pgr_core::ids::Oid;
 use pgr_core::mode::Release;
+use pgr_core::row::piece::Piece;
 use pgr_core::shmem::row_hashes::GROUPS;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
@@ -45,6 +48,15 @@ pub(super) struct Pass {
     unknown: VecDeque<Piece>,
     equal: usize,
     others: usize,
+}
+
+pub(super) fn leads() -> bool {
+    shmem::reports().runs_subscriptions.load(SeqCst) == 1
+}
+
+/// Databases are compared in the order of these.
+pub(super) fn numbers() -> impl Iterator<Item = u32> {
+    databases::all().into_iter().map(databases::number)
 }
 
 /// The database and the last question of a pass that has not ended.
