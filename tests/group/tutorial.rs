@@ -156,7 +156,14 @@ fn exact(output: &[String]) -> Vec<&str> {
 /// The words of a report, without what differs between runs: its figures and units, which member
 /// leads, and which of two has become member 2. So the order of the words does not count.
 fn outline(output: &[String]) -> Vec<String> {
-    let words = (output.iter()).flat_map(|line| line.split_whitespace().enumerate());
+    // How long the log lasts has any unit, and none once the group has been idle for a minute.
+    let mut column = None;
+    let lines = output.iter().map(|line| {
+        let cut = column.filter(|_| line.starts_with(|c: char| c.is_ascii_digit()));
+        column = column.or(line.find("log lasts"));
+        cut.map_or(&line[..], |column| line.get(..column).expect("a cell"))
+    });
+    let words = lines.flat_map(|line| line.split_whitespace().enumerate());
     let mut words = Vec::from_iter(words.map(|word| match word {
         // A row begins with the number of its member.
         (0, "3") => "2".into(),
