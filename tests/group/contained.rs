@@ -87,23 +87,17 @@ fn a_lack_of_lock_memory_passes() {
         (attempts.iter().sum::<usize>() >= 3).then_some(())
     })
     .expect("helpers try");
-    let stalled = "SELECT count(*) FROM pg_stat_get_replication_group()
-        WHERE state = 'stalled' AND failure ~ 'be applied.*max_locks_per_transaction'";
-    let is_named = || {
-        taker
-            .query_one(stalled, &[])
-            .ok()
-            .filter(|row| row.get::<_, i64>(0) == 1)
-    };
-    wait_for(TIMEOUT, is_named).expect("the state names the lack");
+    // A query for the state would need locks itself. The log has the same words.
+    let lack = r#"be applied, because memory is lacking, or "max_locks_per_transaction""#;
+    wait_for(TIMEOUT, || second.log_tail(1000).find(lack)).expect("the state names the lack");
     taker
         .batch_execute("SELECT pg_advisory_unlock_all()")
         .expect("unlock");
     group.wait_in_step(TIMEOUT).expect("it has passed");
+    // The member is `stalled` or `lagging` for a moment more.
+    assert_eq!(support::await_state(second, "online").member, 2);
     let rows: i64 = query_one(second, &group.database, "SELECT count(*) FROM other").expect("rows");
     assert_eq!(rows, 9);
-    // If the lack has lasted for long, the member is `lagging` for a moment more.
-    assert_eq!(support::await_state(second, "online").member, 2);
 }
 
 /// A type whose indexes call a function that fails while there is a row in an unlogged table; so it
