@@ -1,9 +1,10 @@
 //! HAProxy, which passes each connection to the next member.
 
 use local_group::server::wait_for;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command};
+use support::daemons::Port;
 use support::{TIMEOUT, TestGroup};
 
 const PROGRAM: &str = "/usr/sbin/haproxy";
@@ -11,11 +12,7 @@ const PROGRAM: &str = "/usr/sbin/haproxy";
 pub struct HaProxy {
     pub port: u16,
     process: Child,
-}
-
-fn free_port() -> u16 {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr());
-    free.expect("a free port").port()
+    _reserved: Port,
 }
 
 impl HaProxy {
@@ -24,7 +21,8 @@ impl HaProxy {
     }
 
     pub fn before(group: &TestGroup) -> HaProxy {
-        let port = free_port();
+        let reserved = Port::reserve();
+        let port = reserved.address.port();
         let servers = group.servers.iter();
         let servers: Vec<String> =
             (servers.map(|s| format!("  server m{} 127.0.0.1:{}\n", s.number, s.port))).collect();
@@ -33,15 +31,14 @@ impl HaProxy {
              timeout connect 10s\n  timeout client 5m\n  timeout server 5m\n{}",
             servers.concat()
         );
-        HaProxy::start(group, port, &configuration)
+        HaProxy::start(group, reserved, &configuration)
     }
 
     /// The section of the shipped configuration that keeps each client host on one member.
     pub fn by_host(group: &TestGroup) -> HaProxy {
-        let (shipped, port) = (
-            include_str!("../../deploy/balancer/haproxy.cfg"),
-            free_port(),
-        );
+        let shipped = include_str!("../../deploy/balancer/haproxy.cfg");
+        let reserved = Port::reserve();
+        let port = reserved.address.port();
         let section = shipped
             .split("\n\n")
             .find(|text| text.contains("bind :5433"));
@@ -54,10 +51,11 @@ impl HaProxy {
         }
         let defaults = "global\n  maxconn 200\ndefaults\n  mode tcp\n  timeout connect 10s\n  \
             timeout client 5m\n  timeout server 5m\n";
-        HaProxy::start(group, port, &format!("{defaults}{section}"))
+        HaProxy::start(group, reserved, &format!("{defaults}{section}"))
     }
 
-    fn start(group: &TestGroup, port: u16, configuration: &str) -> HaProxy {
+    fn start(group: &TestGroup, reserved: Port, configuration: &str) -> HaProxy {
+        let port = reserved.address.port();
         let file = group.dir.join(format!("haproxy-{port}.cfg"));
         std::fs::write(&file, configuration).expect("write the configuration");
         let process = Command::new(PROGRAM)
@@ -65,7 +63,11 @@ impl HaProxy {
             .arg(file)
             .spawn()
             .expect("HAProxy");
-        let started = HaProxy { port, process };
+        let started = HaProxy {
+            port,
+            _reserved: reserved,
+            process,
+        };
         wait_for(TIMEOUT, || TcpStream::connect(("127.0.0.1", port)).ok()).expect("it listens");
         started
     }

@@ -14,11 +14,13 @@ use pgr_core::runtime::event_loop::{Loop, LoopExit, Parts};
 use pgr_core::runtime::join::{JoinError, join};
 use pgr_core::runtime::places::MemberAddress;
 use pgr_core::runtime::start::{Site, bootstrap, restart, settle};
-use std::net::{SocketAddr, TcpListener};
+use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
+use support::daemons::Port;
 use support::machine::Machine;
 
 pub const GROUP: GroupId = GroupId(0xfeed);
@@ -36,6 +38,7 @@ pub struct MemoryGroup {
     choice: Choice,
     pub members: Vec<Member>,
     parameters: GroupParameters,
+    ports: RefCell<Vec<Port>>,
     /// The most processor time that a member has taken for one turn.
     pub longest_turn: Duration,
 }
@@ -51,14 +54,6 @@ fn processor_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
         .unwrap()
         .into()
-}
-
-/// An address that nobody listens on.
-fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
 }
 
 impl MemoryGroup {
@@ -87,6 +82,7 @@ impl MemoryGroup {
             choice,
             members: Vec::new(),
             parameters,
+            ports: RefCell::default(),
             longest_turn: Duration::ZERO,
         };
         let site = group.site();
@@ -98,9 +94,17 @@ impl MemoryGroup {
         group
     }
 
+    /// An address that nobody listens on, and that no other test gets while this group exists.
+    fn free_address(&self) -> SocketAddr {
+        let port = Port::reserve();
+        let address = port.address;
+        self.ports.borrow_mut().push(port);
+        address
+    }
+
     /// Of a server that is new.
     pub fn site(&self) -> Site {
-        let listen = free_address();
+        let listen = self.free_address();
         Site {
             dir: self.dir.join(listen.port().to_string()),
             listen,
@@ -179,7 +183,7 @@ impl MemoryGroup {
 
     /// Lets a running member go to another address. Returns the old one.
     pub fn relocate(&mut self, i: usize) -> SocketAddr {
-        let (listen, id) = (free_address(), self.server(i, |s| s.me));
+        let (listen, id) = (self.free_address(), self.server(i, |s| s.me));
         let address = listen.to_string();
         let place = MemberAddress {
             address: address.clone(),

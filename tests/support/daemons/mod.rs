@@ -16,7 +16,7 @@ mod port;
 mod real;
 mod spread;
 
-use port::Port;
+pub use port::Port;
 use std::net::SocketAddr;
 
 /// Machines are counted from 0 here.
