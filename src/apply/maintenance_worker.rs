@@ -132,6 +132,7 @@ pub(super) fn perform(work: Work) -> Result<()> {
 }
 
 /// Has the copy of an index dropped that the process leaves behind. No user would look for it here.
+/// This comes before the job ends, so that the copy never seems to be a user's.
 fn tidy_up() {
     if let Some(Work::Rebuild { table, index }) = UNFINISHED.take()
         && let Err(error) = postponed::add(Work::Tidy { table, index })
@@ -142,12 +143,12 @@ fn tidy_up() {
 
 extern "C" fn ended(_code: std::ffi::c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| {
+        tidy_up();
         job_in_slot(|job_slot| {
             job_slot.leave(failure(
                 "57P01",
                 "the process that did the work was terminated",
             ))
         });
-        tidy_up();
     });
 }

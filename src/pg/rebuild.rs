@@ -144,6 +144,14 @@ pub fn drop_leftover(table: u32, leftover: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_drop_leftover(table, leftover, e) })
 }
 
+/// Whether `other` is among those that [`drop_leftovers`] drops for `index`.
+pub fn is_leftover_of(other: u32, index: u32) -> Result<bool> {
+    // SAFETY: plain integers.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_is_leftover_of(other, index, out, e)
+    })
+}
+
 /// Whether REINDEX CONCURRENTLY gives such a name to the copy of an index.
 #[must_use]
 pub fn is_leftover_name(name: &CStr) -> bool {

@@ -11,6 +11,7 @@ use crate::pg::schema::Object;
 use crate::pg::{
     catalog, elog, local, maintenance_worker, names, rebuild, relation, shmem, statistics, sys,
 };
+use crate::process::membership;
 use crate::worker::locks::maintenance_workers;
 use crate::worker::{abort_request, detached, inquiry};
 use pgr_core::codec::Codec;
@@ -23,12 +24,29 @@ fn has_done(job: u64) -> bool {
     with_table(|table| table.head.job_slots.has_done(job))
 }
 
+/// Whether this member has made a copy of an index for its own maintenance, and drops it by itself.
+fn is_own_copy(leftover: u32) -> Result<bool> {
+    // Work moves from a job to the list, so the jobs are read first.
+    let jobs = with_table(|table| table.head.job_slots.all.map(|slot| slot.job_under_way()));
+    let under_way = jobs.into_iter().flatten();
+    let under_way = under_way.filter(|job| job.database == membership::number());
+    for work in under_way.map(|job| job.work).chain(postponed::list()?) {
+        if let Work::Build { index, .. } | Work::Rebuild { index, .. } | Work::Tidy { index, .. } =
+            work
+            && rebuild::is_leftover_of(leftover, index)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Answers [`Message::FindLeftover`].
 fn find_leftover(schema: u32, name: Vec<u8>) -> Result<()> {
     let question = current::get().ok_or_else(|| internal("a question has no GID"))?;
     let (table, leftover) =
         match names::relation_in(schema, &CString::new(name).unwrap_or_default())? {
-            Some(index) if local::is_leftover(index)? => {
+            Some(index) if local::is_leftover(index)? && !is_own_copy(index)? => {
                 (names::index_table(index)?.unwrap_or(0), index)
             }
             _ => (0, 0),

@@ -76,6 +76,13 @@ impl JobSlot {
         self.read(Stage::Offered, Stage::Taken)
     }
 
+    /// The job that the process has taken, and has not left yet.
+    #[must_use]
+    pub fn job_under_way(&self) -> Option<Job> {
+        matches!(self.stage, Stage::Taken | Stage::Dismissed)
+            .then(|| Job::get(&mut &self.note[..]))?
+    }
+
     /// Notes the result of that job.
     pub fn finish(&mut self, mut failure: Option<Failure>) {
         if let Some(failure) = &mut failure {

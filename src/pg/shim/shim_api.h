@@ -502,6 +502,7 @@ extern int	pgr_shim_table_pages(Relation table, BlockNumber *out, ErrorData **ed
 extern int	pgr_shim_build_now(Oid indexid, bool always, ErrorData **edata);
 extern bool pgr_shim_is_leftover_name(const char *name);
 extern int	pgr_shim_drop_leftover(Oid tableid, Oid leftover, ErrorData **edata);
+extern int	pgr_shim_is_leftover_of(Oid other, Oid indexid, bool *out, ErrorData **edata);
 extern int	pgr_shim_drop_leftovers(Oid indexid, ErrorData **edata);
 extern int	pgr_shim_rebuild(Oid indexid, ErrorData **edata);
 extern int	pgr_shim_rebuilder_connect(Oid database, ErrorData **edata);

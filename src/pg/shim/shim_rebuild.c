@@ -243,13 +243,30 @@ pgr_shim_build_now(Oid indexid, bool always, ErrorData **edata)
 	GUARD(build_now(indexid, always));
 }
 
+/* Is "other" a copy that REINDEX CONCURRENTLY has made of an index? */
+static bool
+is_leftover_of(Oid other, Oid indexid)
+{
+	char	   *name = get_rel_name(indexid);
+	char	   *other_name = get_rel_name(other);
+
+	return name != NULL && other_name != NULL && pgr_is_leftover(other) &&
+		IndexGetRelation(other, true) == IndexGetRelation(indexid, true) &&
+		strncmp(other_name, name, Min(strlen(name), NAMEDATALEN - 12)) == 0;
+}
+
+int
+pgr_shim_is_leftover_of(Oid other, Oid indexid, bool *out, ErrorData **edata)
+{
+	GUARD(*out = is_leftover_of(other, indexid));
+}
+
 /* One of the indexes that failed REINDEX CONCURRENTLY have left behind for an index. */
 static Oid
 find_leftover(Oid indexid)
 {
-	char	   *name = get_rel_name(indexid);
 	Oid			tableid = IndexGetRelation(indexid, true);
-	Relation	table = name != NULL && OidIsValid(tableid) ?
+	Relation	table = OidIsValid(tableid) ?
 		try_table_open(tableid, ShareUpdateExclusiveLock) : NULL;
 	List	   *indexes;
 
@@ -258,8 +275,7 @@ find_leftover(Oid indexid)
 	indexes = RelationGetIndexList(table);
 	table_close(table, NoLock);
 	foreach_oid(other, indexes)
-		if (pgr_is_leftover(other) &&
-			strncmp(get_rel_name(other), name, Min(strlen(name), NAMEDATALEN - 12)) == 0)
+		if (is_leftover_of(other, indexid))
 			return other;
 	return InvalidOid;
 }

@@ -133,6 +133,35 @@ fn another_member_names_and_drops_a_leftover() {
 }
 
 #[test]
+fn a_copy_that_its_member_drops_by_itself_is_no_leftover() {
+    support::share_group();
+    let group = group("own-copy", 2, "");
+    group.execute(1, "CREATE TABLE t (v int4); INSERT INTO t VALUES (1), (1)");
+    let mut client = group.client(1);
+    let mut fails = |sql| client.batch_execute(sql).expect_err("equal values");
+    fails("CREATE UNIQUE INDEX CONCURRENTLY t_v ON t (v)");
+    let both = |count: &str| {
+        wait_for(TIMEOUT, || {
+            (values(&group, LEFT) == ["1", count]).then_some(())
+        })
+    };
+    // Member 2 can't drop its copy while the table has a reader there.
+    let mut reader = group.client(2);
+    run(&mut reader, "BEGIN; LOCK t IN ACCESS SHARE MODE");
+    fails("REINDEX INDEX CONCURRENTLY t_v");
+    both("1").expect("both members have a copy");
+    let drop = "SET lock_timeout = '500ms';
+        DO $$ BEGIN DROP INDEX t_v_ccnew; RAISE query_canceled; EXCEPTION
+        WHEN lock_not_available OR query_canceled THEN END $$";
+    let said = group.servers[0].notices_of(&group.database, drop, drop);
+    assert_eq!(said.expect("it is rolled back"), [""; 0]);
+    run(&mut reader, "COMMIT");
+    both("0").expect("member 2 drops its copy");
+    group.execute(1, "DROP TABLE t");
+    assert_sound(&group);
+}
+
+#[test]
 fn an_index_that_is_invalid_on_all_members_becomes_valid_on_all() {
     support::share_group();
     let group = group("invalid", 2, "");
