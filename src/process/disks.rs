@@ -8,13 +8,14 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Whether a disk has taken no writes for `replication_stall_timeout`.
+/// Whether a disk has taken no writes, or helpers have lacked a resource, for
+/// `replication_stall_timeout`.
 #[must_use]
 pub fn is_stalled() -> bool {
-    let waiting = shmem::reports()
-        .disks
-        .waiting_since()
-        .zip(guc::stall_timeout());
+    let reports = shmem::reports();
+    let lacking = is_lacking().then(|| reports.lacking_since.load(Ordering::SeqCst));
+    let since = reports.disks.waiting_since().into_iter().chain(lacking);
+    let waiting = since.min().zip(guc::stall_timeout());
     waiting.is_some_and(|(since, most)| {
         Duration::from_micros(clock::now_us().saturating_sub(since)) >= most
     })
@@ -53,14 +54,22 @@ pub fn note_lack(gid: Gid, sqlstate: &str) {
     reports.lack.set(&format!(
         "GID {gid} can't be applied, because {cause} (SQLSTATE {sqlstate}, see this server's log)"
     ));
-    reports.lacking_gid.store(gid.0, Ordering::SeqCst);
+    if !is_lacking() {
+        reports
+            .lacking_since
+            .store(clock::now_us(), Ordering::SeqCst);
+        reports.lacking_gid.store(gid.0, Ordering::SeqCst);
+    }
+}
+
+fn is_lacking() -> bool {
+    Gid(shmem::reports().lacking_gid.load(Ordering::SeqCst)) > shmem::order().shown()
 }
 
 /// What helpers lack to go on, if anything.
 #[must_use]
 pub fn lack() -> Option<String> {
-    let gid = Gid(shmem::reports().lacking_gid.load(Ordering::SeqCst));
-    (gid > shmem::order().shown()).then(|| shmem::reports().lack.get())
+    is_lacking().then(|| shmem::reports().lack.get())
 }
 
 /// What is wrong with a member that is stalled.

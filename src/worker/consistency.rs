@@ -268,9 +268,10 @@ pub fn after_commit() {
 pub fn unordered() -> PgError {
     let message = "cannot tell what the replication group has committed";
     let state = disks::shown_state().name();
+    let cause = disks::lack().map_or(String::new(), |lack| format!(" {lack}."));
     PgError::new("57P03", message)
         .detail(format!(
-            "The state of the replication group on this member is \"{state}\"."
+            "The state of the replication group on this member is \"{state}\".{cause}"
         ))
         .hint("Set \"replication_consistency\" to \"eventual\" to read what this member has.")
 }

@@ -94,10 +94,10 @@ fn a_lack_of_lock_memory_passes() {
         .batch_execute("SELECT pg_advisory_unlock_all()")
         .expect("unlock");
     group.wait_in_step(TIMEOUT).expect("it has passed");
-    // The member is `stalled` or `lagging` for a moment more.
-    assert_eq!(support::await_state(second, "online").member, 2);
     let rows: i64 = query_one(second, &group.database, "SELECT count(*) FROM other").expect("rows");
     assert_eq!(rows, 9);
+    // If the lack has lasted for long, the member is `lagging` for a moment more.
+    assert_eq!(support::await_state(second, "online").member, 2);
 }
 
 /// A type whose indexes call a function that fails while there is a row in an unlogged table; so it

@@ -92,8 +92,6 @@ pub struct Supervisor {
     me: MemberId,
     role: MemberRole,
     leader: Option<MemberId>,
-    /// A GID for which a helper has found no room, and since when.
-    lacks_room: Option<(Gid, Time)>,
     growth: Growth,
     started: Time,
     was_stalled: bool,
@@ -119,7 +117,6 @@ impl Supervisor {
             me,
             role,
             leader: None,
-            lacks_room: None,
             growth: Growth::default(),
             started: now,
             was_stalled: false,
@@ -139,17 +136,13 @@ impl Supervisor {
         reports.pacer.set(None);
         reports.online_as.store(GroupState::Off as u32, Relaxed);
         reports.disks.work_since.store(0, Relaxed);
+        reports.lacking_gid.store(0, Relaxed);
     }
 
     /// Records who leads. Returns the leader if it is a new one.
     pub fn led_by(&mut self, leadership: Leadership) -> Option<MemberId> {
         self.leader = leadership.leader;
         self.monitor.led_by(leadership)
-    }
-
-    /// Records that a helper could not apply `gid`, for lack of disk space or memory.
-    pub fn no_room(&mut self, gid: Gid, now: Time) {
-        self.lacks_room.get_or_insert((gid, now));
     }
 
     /// Records that another member has connected.
@@ -338,15 +331,10 @@ impl Supervisor {
         Vec::from_iter(frames.into_iter().map(|(to, frame)| Duty::Send(to, frame)))
     }
 
-    /// Reports since when the group log or a helper has waited for a disk.
+    /// Reports since when the group log has waited for its disk.
     fn watch_disks(&mut self, at: &Situation, reports: &Reports) -> Option<Duty> {
-        self.lacks_room
-            .take_if(|(gid, _)| *gid <= at.vitals.committed);
-        let waits = [
-            at.log_waits.map(|time| at.now.saturating_sub(time)),
-            self.lacks_room.map(|(_, since)| since),
-        ];
-        let since = waits.into_iter().flatten().min().unwrap_or_default();
+        let since = at.log_waits.map(|time| at.now.saturating_sub(time));
+        let since = since.unwrap_or_default();
         reports
             .disks
             .work_since

@@ -45,8 +45,6 @@ pub enum Event {
     Frame(Side, MemberId, Bytes),
     /// A connection with another member has been opened.
     Connected,
-    /// A helper could not apply this GID, for lack of disk space or memory.
-    NoRoom(Gid),
     /// An administrator wants this member to lead.
     SetLeader(MemberId),
 }

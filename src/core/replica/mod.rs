@@ -97,7 +97,6 @@ impl<S: Server> Replica<S> {
             Event::Ahead(ticket, request, fetches) => self.locks.ahead(ticket, request, fetches),
             Event::Frame(side, from, frame) => self.frame(side, from, frame, out),
             Event::Connected => self.supervisor.reached(self.locks.server().reports()),
-            Event::NoRoom(gid) => self.supervisor.no_room(gid, self.server().monotonic()),
             Event::SetLeader(member) => {
                 let now = self.server().monotonic();
                 self.supervisor.monitor.request_leader(member, now);

@@ -222,8 +222,11 @@ pub struct Reports {
     pub online_as: AtomicU32,
     /// Whether this server's disks take writes.
     pub disks: Disks,
-    /// The GID that a helper has last failed to apply for lack of a resource.
+    /// A GID that a helper has failed to apply for lack of a resource. The lack is over as soon as
+    /// that GID is visible.
     pub lacking_gid: AtomicU64,
+    /// When that began, in µs of the monotonic clock.
+    pub lacking_since: AtomicU64,
     /// What it has lacked.
     pub lack: Text,
     /// The size of the group log, for the statistics view.

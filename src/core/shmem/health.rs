@@ -19,7 +19,7 @@ pub struct Disks {
     pub errno: AtomicU32,
     /// How long the last probe has taken, in µs. Written by that thread.
     pub probe_took: AtomicU64,
-    /// The group log, or a helper that has found no room. Written by the coordinator.
+    /// The group log. Written by the coordinator.
     pub work_since: AtomicU64,
     /// Free bytes on the disk of the group log, plus 1. Written by the probing thread.
     pub log_free: AtomicU64,

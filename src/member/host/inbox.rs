@@ -229,7 +229,6 @@ impl PgHost {
                     let code = guard::unpack_sqlstate(sqlstate);
                     if Failure::of(&code) == Failure::Lack {
                         disks::note_lack(gid, &code);
-                        out.push_back(replica::Event::NoRoom(gid));
                     }
                     let (failure, reason) = if has_crashed_on(gid) {
                         (
