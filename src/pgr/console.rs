@@ -30,6 +30,18 @@ pub fn exit(code: ExitCode) -> ! {
     unsafe { nix::libc::_exit((code != ExitCode::SUCCESS).into()) }
 }
 
+/// Lets a command end without a word when its reader has had enough, as in `pgr status | head -1`.
+/// The default action of SIGPIPE would also end it when a server or a child goes away.
+pub fn end_quietly_without_reader() {
+    let usual = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        let message = panic.payload_as_str().unwrap_or_default();
+        if !message.starts_with("failed printing to stdout: Broken pipe") {
+            usual(panic);
+        }
+    }));
+}
+
 /// Returns a function that prints what is being done, with the time since the start.
 pub fn progress() -> impl FnMut(&str) {
     let start = Instant::now();

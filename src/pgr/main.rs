@@ -33,6 +33,7 @@ use clap::Parser;
 use std::process::ExitCode;
 
 fn main() {
+    console::end_quietly_without_reader();
     let arguments = Arguments::parse();
     let code = commands::run(arguments.command).unwrap_or_else(|error| {
         eprintln!("pgr: {error}");
