@@ -153,6 +153,13 @@ fn exact(output: &[String]) -> Vec<&str> {
     lines.filter(|line| !line.is_empty()).collect()
 }
 
+fn is_time_or_none(cell: &str) -> bool {
+    let is_time = |(count, unit): (&str, &str)| {
+        count.parse::<u32>().is_ok() && ["s", "min", "h", "days"].contains(&unit)
+    };
+    ["-", "over a year"].contains(&cell) || cell.split_once(' ').is_some_and(is_time)
+}
+
 /// The words of a report, without what differs between runs: its figures and units, which member
 /// leads, and which of two has become member 2. So the order of the words does not count.
 fn outline(output: &[String]) -> Vec<String> {
@@ -161,7 +168,9 @@ fn outline(output: &[String]) -> Vec<String> {
     let lines = output.iter().map(|line| {
         let cut = column.filter(|_| line.starts_with(|c: char| c.is_ascii_digit()));
         column = column.or(line.find("log lasts"));
-        cut.map_or(&line[..], |column| line.get(..column).expect("a cell"))
+        let (kept, lasts) = line.split_at(cut.unwrap_or(line.len()));
+        assert!(lasts.is_empty() || is_time_or_none(lasts.trim()), "{line}");
+        kept
     });
     let words = lines.flat_map(|line| line.split_whitespace().enumerate());
     let mut words = Vec::from_iter(words.map(|word| match word {

@@ -36,6 +36,8 @@ pub fn text(report: &Report) -> Result<(), String> {
     if page[table] == text {
         Ok(())
     } else {
-        Err("docs/differences.md is not what was found; UPDATE=1 writes it anew".into())
+        Err(format!(
+            "docs/differences.md lacks what was found; UPDATE=1 writes it anew:\n{text}"
+        ))
     }
 }

@@ -20,6 +20,8 @@ struct Link {
     down: std::ops::Range<u64>,
     /// Whether the receiver is of release 0.5.0.
     is_old: bool,
+    /// Bytes that the receiver's disk takes in a millisecond, if it is slow.
+    disk: Option<usize>,
     /// The most bytes that were under way.
     most: u64,
 }
@@ -29,7 +31,7 @@ impl Link {
     fn copy(&mut self, megabytes: usize) -> u64 {
         let pattern = Vec::from_iter(0..251_u8);
         let data = pattern.repeat((megabytes << 20) / pattern.len());
-        let (mut source, mut sink) = (&data[..], Vec::new());
+        let (mut source, mut sink) = (&data[..], vec![0; data.len()]);
         let (mut sending, mut receiving) = (Sending::default(), Receiving::default());
         let mut ways = [VecDeque::new(), VecDeque::new()];
         ways[1].extend((!self.is_old).then_some((0, OFFER)));
@@ -49,7 +51,9 @@ impl Link {
                 frames[1].extend(receiving.tick(self.rates[1]).unwrap());
             }
             sending.pump(&mut source, time, &mut frames[0]).unwrap();
-            frames[1].extend(receiving.pump(&mut sink).unwrap());
+            let free = &mut sink[receiving.passed_on as usize..];
+            let room = self.disk.map_or(free.len(), |most| most.min(free.len()));
+            frames[1].extend(receiving.pump(&mut &mut free[..room]).unwrap());
             self.most = self.most.max(sending.sent - receiving.passed_on);
             if receiving.is_done() {
                 assert!(sink == data);
@@ -90,6 +94,16 @@ fn either_end_can_limit_the_rate_and_little_waits_then() {
         assert!((4800..5300).contains(&took), "{took}");
         assert!(link.most <= WINDOW_BYTES_MIN + CHUNK_BYTES as u64);
     }
+}
+
+#[test]
+fn a_slow_receiver_gets_all_bytes_and_holds_the_sender_back() {
+    let mut link = Link {
+        disk: Some(1000),
+        ..with_delay(1)
+    };
+    assert!(link.copy(5) > 5000);
+    assert!(link.most <= WINDOW_BYTES_MIN + CHUNK_BYTES as u64);
 }
 
 #[test]
