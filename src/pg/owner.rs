@@ -26,7 +26,8 @@ impl Owner {
         }
     }
 
-    /// Releases everything that it owns. This may happen in the middle of a transaction.
+    /// Releases everything that it owns. This may happen in the middle of a transaction, which then
+    /// inherits its locks.
     pub fn free(self) -> Result<()> {
         // SAFETY: `self` is the only reference to it.
         guard::call0(|e| unsafe { sys::pgr_shim_owner_free(self.0, e) })

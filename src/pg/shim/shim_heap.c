@@ -709,7 +709,16 @@ static void
 owner_free(ResourceOwner owner)
 {
 	ResourceOwnerRelease(owner, RESOURCE_RELEASE_BEFORE_LOCKS, false, true);
-	ResourceOwnerRelease(owner, RESOURCE_RELEASE_LOCKS, false, true);
+
+	/*
+	 * A lock that was taken under this owner points to it until the transaction
+	 * ends.  So the transaction inherits it, as from a subtransaction.
+	 */
+	if (TopTransactionResourceOwner != NULL)
+	{
+		ResourceOwnerNewParent(owner, TopTransactionResourceOwner);
+		ResourceOwnerRelease(owner, RESOURCE_RELEASE_LOCKS, true, false);
+	}
 	ResourceOwnerRelease(owner, RESOURCE_RELEASE_AFTER_LOCKS, false, true);
 	ResourceOwnerDelete(owner);
 }
