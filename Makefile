@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb image help demo test test-more test-quick test-gate test-full test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb image help demo test test-more test-quick test-gate test-full test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure bench-size docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -64,6 +64,9 @@ bench-storms: pg ## conflicts of three members, for minutes: invariants, and how
 
 bench-pressure: pg ## many clients for ten minutes, while a member is paused again and again
 	scripts/bench pressure
+
+bench-size: pg ## a large, busy group through jobs, an absence and a resync, for 45 minutes
+	scripts/bench size
 
 docs: ## the manual as a book, in build/docs
 	scripts/docs
