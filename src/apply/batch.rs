@@ -19,6 +19,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::OriginSession;
 use crate::pg::{commit_gid, crash_mark, elog, shmem, sys, transaction};
 use crate::process::{failover, xact_log};
+use pgr_core::bounds;
 use pgr_core::changeset::compress::Opened;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::error::DecodeError;
@@ -26,13 +27,6 @@ use pgr_core::changeset::header::FLAG_GROUP_XID;
 use pgr_core::ids::Gid;
 use pgr_core::xact_log::log::TOGETHER_MAX;
 use std::ffi::CStr;
-
-/// A batch takes no more changesets once their entries have so many bytes. They are all
-/// decompressed at once.
-const ENTRIES_BYTES_MAX: usize = 4 << 20;
-/// A batch takes at most so many changesets that depend on others in it. Each may add a version of
-/// the same row, which all later ones must pass, because none is pruned before the commit.
-const DEPENDENT_MAX: usize = 32;
 
 impl Helper {
     /// Applies this changeset, together with as many of the next ones as possible.
@@ -51,7 +45,7 @@ impl Helper {
         let mut dependent = 0;
         let given = mailbox::consecutive(first.clone(), |next| {
             dependent += usize::from(next.depends_on >= gid);
-            dependent <= DEPENDENT_MAX
+            !bounds::APPLY_BATCH_DEPENDENT_MAX.is_exceeded_by(dependent)
                 && next.outline.has_only_rows()
                 && replorigin_name(next) == Ok(name)
         });
@@ -185,7 +179,7 @@ fn together(given: &[Request]) -> Vec<(&Request, Changeset<'_>)> {
         }
         run.push((request, changeset));
         bytes += changeset.entries_bytes();
-        if bytes >= ENTRIES_BYTES_MAX {
+        if bounds::APPLY_BATCH_BYTES.is_reached_by(bytes) {
             break;
         }
     }

@@ -8,7 +8,6 @@ use super::mailbox::Request;
 use super::read_ahead::Window;
 use super::row_change::{Change, Run};
 use super::rows::NewRow;
-use super::tables::BATCH_ROWS;
 use super::{databases, exports, failover, row_check, sequences};
 use crate::capture::message::{
     CHECKS, CONFIGURATION, DATABASES, EXPORTS, FAILOVER_SLOTS, FROZEN, INDEX_OIDS, MAINTENANCE,
@@ -21,6 +20,7 @@ use crate::pg::large_object::{self, METADATA};
 use crate::pg::{notify, transaction};
 use crate::process::singleton;
 use crate::worker::roles;
+use pgr_core::bounds;
 use pgr_core::certifier::pins;
 use pgr_core::changeset::compress::Opened;
 use pgr_core::changeset::decode::Changeset;
@@ -139,14 +139,14 @@ impl<'c> EntryApplier<'c> {
                 Entry::Insert(row, indexes) => {
                     self.update(applier)?;
                     self.inserts.push((row, indexes));
-                    if self.inserts.len() == BATCH_ROWS {
+                    if bounds::APPLY_ROWS_TOGETHER.is_reached_by(self.inserts.len()) {
                         self.insert(applier)?;
                     }
                 }
                 Entry::Update(update) => {
                     self.insert(applier)?;
                     self.updates.push(update);
-                    if self.updates.len() == BATCH_ROWS {
+                    if bounds::APPLY_ROWS_TOGETHER.is_reached_by(self.updates.len()) {
                         self.update(applier)?;
                     }
                 }

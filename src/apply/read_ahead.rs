@@ -8,7 +8,6 @@
 use super::applier::Applier;
 use super::current::set_relation;
 use super::mailbox::{self, Request};
-use super::tables::BATCH_ROWS;
 use crate::capture::relation::is_catalog;
 use crate::pg::guard::Result;
 use crate::pg::scan::{self, Pages};
@@ -25,7 +24,7 @@ use std::collections::BTreeSet;
 
 /// Most changes that are looked at together, except for the rest of a batch of inserted rows. Their
 /// pages must stay in the kernel's cache until they are used.
-const CHANGES_MAX: usize = BATCH_ROWS;
+const CHANGES_MAX: usize = pgr_core::limits::APPLY_ROWS_TOGETHER;
 /// While it doesn't read ahead, a helper looks again after so many entries of a changeset. It reads
 /// ahead for the first ones together with other changesets.
 const SKIPPED_ENTRIES: usize = 16;

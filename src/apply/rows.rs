@@ -3,7 +3,7 @@
 use super::applier::Applier;
 use super::index_entries::insert_index_entries;
 use super::row_change::{Change, Run};
-use super::tables::{BATCH_BYTES, BATCH_ROWS, Table};
+use super::tables::{BATCH_BYTES, Table};
 use crate::capture::relation::is_catalog;
 use crate::capture::row_hashes;
 use crate::pg::guard::{PgError, Result, internal};
@@ -12,6 +12,7 @@ use crate::pg::relation::Tuple;
 use crate::pg::transaction;
 use crate::pg::trigger::{self, Event, When};
 use crate::pg::tuple::{self, check, has_varwidth};
+use pgr_core::bounds;
 use pgr_core::changeset::entry::IndexEntries;
 use pgr_core::row::tuple::TupleBytes;
 
@@ -65,7 +66,11 @@ impl Applier<'_> {
             Some(xmin) if heap::has_new_file(self.tables.get(oid)?.handle)? => Some(xmin),
             _ => None,
         };
-        let together = if has_triggers { 1 } else { BATCH_ROWS };
+        let together = if has_triggers {
+            1
+        } else {
+            bounds::APPLY_ROWS_TOGETHER.get()
+        };
         loop {
             let (mut batch, mut indexes, mut bytes) = (PerRow::new(), PerRow::new(), 0);
             while batch.len() < together && bytes < BATCH_BYTES {

@@ -25,10 +25,10 @@ use crate::pg::tuple::{check, has_varwidth};
 use crate::pg::{heap, library, local, names, rebuild, replorigin, roles, shmem, sys};
 use crate::process::{launchers, membership};
 use crate::worker::inquiry;
+use pgr_core::bounds;
 use pgr_core::changeset::entry::Update;
 use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::ids::MemberId;
-use pgr_core::limits::INDEX_BUILD_PAGES_MAX;
 use pgr_core::row::tuple::TupleBytes;
 use pgr_core::shmem::answers::{Answer, Subject};
 
@@ -340,7 +340,8 @@ impl Applier<'_> {
                         || !again
                             && may_wait
                             && holds_up
-                            && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX
+                            && bounds::INDEX_BUILD_PAGES_MAX
+                                .is_exceeded_by(rebuild::pages(table)? as usize)
                     {
                         if self.build_later(index.0)? {
                             return Ok(());

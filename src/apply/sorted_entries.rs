@@ -11,11 +11,7 @@ use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context, PerRow, Slot};
 use crate::pg::index::{Computed, SortEntry, TargetIndex};
 use crate::pg::relation;
-
-/// With so many bytes of entries, all of them are inserted.
-const BYTES_MAX: usize = 4 << 20;
-/// Once entries wait for so many indexes, all of them are inserted.
-const LISTS_MAX: usize = 256;
+use pgr_core::bounds;
 
 /// The waiting entries of one helper. Their indexes must stay open.
 pub struct SortedEntries {
@@ -54,7 +50,9 @@ impl SortedEntries {
 
     /// Inserts all entries if there are enough.
     pub fn insert_if_many(&mut self) -> Result<()> {
-        if self.bytes >= BYTES_MAX || self.lists.len() >= LISTS_MAX {
+        if bounds::APPLY_SORTED_BYTES_MAX.is_reached_by(self.bytes)
+            || bounds::APPLY_SORTED_INDEXES_MAX.is_reached_by(self.lists.len())
+        {
             self.insert()?;
         }
         Ok(())

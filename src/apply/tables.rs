@@ -19,15 +19,13 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::scan::{EqualityScan, Finger};
 use crate::pg::trigger::{self, Triggers};
 use crate::pg::{extensions, guc, shmem, sys};
+use pgr_core::bounds;
 use pgr_core::row::computed::{Shape, ValuePositions};
 use pgr_core::row::layout::Attrs;
 use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
-
-/// Most rows that are written to the heap and the indexes together.
-pub const BATCH_ROWS: usize = 512;
 
 /// A batch with this many bytes takes no more rows.
 pub const BATCH_BYTES: usize = 256 * 1024;
@@ -153,10 +151,10 @@ impl Table {
     }
 }
 
-/// Most tables that stay open from one transaction to the next.
-const KEPT_MAX: usize = 512;
 /// Most tables that stay open within a transaction, whose rows may alternate between partitions.
-const OPEN_MAX: usize = 4 * KEPT_MAX;
+fn open_max() -> usize {
+    4 * bounds::APPLY_TABLES_KEPT.get()
+}
 
 /// An open table, with the owners of its resources and memory.
 struct Kept {
@@ -222,13 +220,13 @@ impl Tables {
         self.locked.clear();
         self.index_locks.clear();
         self.new_files = false;
-        self.close_beyond(KEPT_MAX)
+        self.close_beyond(bounds::APPLY_TABLES_KEPT.get())
     }
 
     /// If more than `most` tables are open, closes the least recently used. Three quarters of that
     /// number stay open. None may be in use.
     fn close_beyond(&mut self, most: usize) -> Result<()> {
-        if self.open.len() <= most {
+        if !bounds::APPLY_TABLES_KEPT.note(self.open.len() > most) {
             return Ok(());
         }
         let age = |kept: &Kept| (kept.table.used_in, kept.table.oid);
@@ -289,7 +287,7 @@ impl Tables {
 
     /// Locks a table, and its indexes if it is open. It is closed if it may have changed.
     fn lock(&mut self, oid: u32) -> Result<()> {
-        if self.index_locks.len() >= guc::lock_share() || self.open.len() > OPEN_MAX {
+        if self.index_locks.len() >= guc::lock_share() || self.open.len() > open_max() {
             self.end_stint()?;
         }
         let table = self.open.get(&oid).map(|kept| &kept.table);
@@ -319,7 +317,7 @@ impl Tables {
         for index in self.index_locks.drain(..) {
             relation::unlock(index, sys::RowExclusiveLock as i32)?;
         }
-        self.close_beyond(OPEN_MAX)
+        self.close_beyond(open_max())
     }
 
     /// A table that [`Tables::get`] has just returned, and the entries that wait.

@@ -13,7 +13,7 @@ use super::{serializable, table_lock};
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::HashProc;
 use crate::pg::{heap, shmem, sys};
-use pgr_core::limits::ENTRY_KEYS_MAX;
+use pgr_core::bounds;
 use pgr_core::row::layout::Span;
 use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
 use pgr_core::writeset::range::ENTRY;
@@ -28,7 +28,9 @@ pub fn needs_index_keys(relation: &Relation) -> bool {
 
 /// How precisely the next index entries are named.
 pub fn detail(relation: &Relation) -> Detail {
-    if transaction::keys_count() > ENTRY_KEYS_MAX || serializable::is_plain() {
+    if bounds::ENTRY_KEYS_MAX.is_exceeded_by(transaction::keys_count() as usize)
+        || serializable::is_plain()
+    {
         return Detail::Some;
     }
     shmem::sessions()

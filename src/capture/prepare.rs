@@ -14,9 +14,9 @@ use crate::pg::large_object::{PAGES, PAGES_INDEX};
 use crate::pg::locks::{self, RelationLock};
 use crate::pg::{backend, group_locks, relation, sequence, shmem, sys, two_phase, victim};
 use crate::process::{channel, membership, refused};
+use pgr_core::bounds;
 use pgr_core::changeset::Key;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
-use pgr_core::limits::PREPARED_ROW_LOCKS_MAX;
 use pgr_core::locks::key::{Lock, Mode, Space, object};
 use pgr_core::locks::lock_state::BackendLockState;
 use pgr_core::writeset::hash::{KeyHash, What};
@@ -90,8 +90,9 @@ pub fn list_locks() -> Result<Vec<Lock>> {
     };
     let (keys, coarse) = transaction::keys();
     let rows: BTreeSet<Lock> = keys.iter().filter(is_locked_row).map(of_row).collect();
+    let count = bounds::PREPARED_ROW_LOCKS_MAX.cap(rows.len());
     let mut rows = rows.into_iter();
-    listed.extend(rows.by_ref().take(PREPARED_ROW_LOCKS_MAX));
+    listed.extend(rows.by_ref().take(count));
     // The heap locks only one of the equal rows that such a key stands for.
     let is_of_twins = |key: &&Key| key.flags == KEY_WRITES_ONLY;
     let of_twins = keys.iter().filter(is_of_twins).map(|key| key.relation);

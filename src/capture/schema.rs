@@ -15,10 +15,10 @@ use crate::pg::settings::Settings;
 use crate::pg::{
     backend, group_locks, guess, library, locks, rebuild, replorigin, shmem, sys, tuple,
 };
+use pgr_core::bounds;
 use pgr_core::changeset::LockMode;
 use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid, Oid};
-use pgr_core::limits::INDEX_AHEAD_PAGES;
 use pgr_core::mode::Release;
 use pgr_core::session::savepoints::KeyStamp;
 use pgr_core::writeset::hash::{KeyHash, What};
@@ -366,7 +366,7 @@ pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
         index: Oid(relation::oid(index)),
         again,
     })?;
-    let is_ahead = pages > INDEX_AHEAD_PAGES
+    let is_ahead = bounds::INDEX_AHEAD_PAGES.is_exceeded_by(pages as usize)
         || runs_foreign_code && shmem::lock_state().mode().applies_large_ahead();
     if is_ahead {
         builds_ahead(relation::oid(index));

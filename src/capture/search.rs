@@ -6,8 +6,8 @@ use crate::pg::heap;
 use crate::pg::relation::HashProc;
 use crate::pg::search::{ScanConditions, Searched};
 use crate::pg::sys;
+use pgr_core::bounds;
 use pgr_core::changeset::LockMode;
-use pgr_core::limits::READ_POINTS_MAX;
 use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
 use pgr_core::writeset::read_set::Detail;
 
@@ -32,7 +32,9 @@ pub fn sought(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> R
     let ScanConditions { columns, range } = search;
     // Treat a small range of integers as a list of values.
     let list: Vec<sys::Datum> = match *range {
-        Some((low, high)) if high.abs_diff(low) < READ_POINTS_MAX as u64 => {
+        Some((low, high))
+            if !bounds::READ_POINTS_MAX.is_reached_by(high.abs_diff(low) as usize) =>
+        {
             (low..=high).map(|value| value as sys::Datum).collect()
         }
         _ => Vec::new(),
@@ -46,7 +48,12 @@ pub fn sought(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> R
     }
     if let Some(entries) = entries(relation, index).filter(|e| e.hashes.len() <= listed.len()) {
         let start = KeyHash::new(relation.oid, entries.what);
-        if let Some(keys) = combined(start, &entries.hashes, &listed, READ_POINTS_MAX)? {
+        if let Some(keys) = combined(
+            start,
+            &entries.hashes,
+            &listed,
+            bounds::READ_POINTS_MAX.get(),
+        )? {
             return Ok(Sought::Points(finished(keys), entries.mode));
         }
     }
@@ -66,7 +73,12 @@ pub fn sought(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> R
     let hashes = sorted.source.hashes();
     let start = KeyHash::new(relation.oid, What::Prefix(sorted.digest));
     for n in (1..=sorted.prefix.min(listed.len())).rev() {
-        if let Some(keys) = combined(start, &hashes[..n], &listed[..n], READ_POINTS_MAX)? {
+        if let Some(keys) = combined(
+            start,
+            &hashes[..n],
+            &listed[..n],
+            bounds::READ_POINTS_MAX.get(),
+        )? {
             return Ok(Sought::Entries(finished(keys), Detail::Prefixes));
         }
     }
@@ -85,11 +97,14 @@ fn ranged(
         return Ok(None);
     };
     let start = KeyHash::new(relation.oid, What::Bucket(sorted.digest));
-    let (hashes, most) = (sorted.source.hashes(), READ_POINTS_MAX / COVER_MIN);
+    let (hashes, most) = (
+        sorted.source.hashes(),
+        bounds::READ_POINTS_MAX.get() / COVER_MIN,
+    );
     let Some(prefixes) = combined(start, &hashes[..n], &search.columns, most)? else {
         return Ok(None);
     };
-    let cover = image.cover(low, high, READ_POINTS_MAX / prefixes.len());
+    let cover = image.cover(low, high, bounds::READ_POINTS_MAX.get() / prefixes.len());
     let keys = prefixes
         .iter()
         .flat_map(|prefix| cover.iter().map(|bucket| bucket.key(*prefix)));

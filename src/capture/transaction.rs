@@ -6,6 +6,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::CATALOG;
 use crate::pg::{guc, shmem, transaction};
 use crate::process::channel;
+use pgr_core::bounds;
 use pgr_core::certifier::pins::{self, PinStep};
 use pgr_core::changeset::encode::{Builder, Relations, RollbackMark, Taken};
 use pgr_core::changeset::entry::{ReplOrigin, SequenceChange};
@@ -15,10 +16,7 @@ use pgr_core::changeset::sink::Full;
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, Oid};
-use pgr_core::limits::{
-    AT_TURN_BYTES_MAX, AT_TURN_ENTRIES_MAX, CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX,
-    FRAGMENT_BYTES, POOL_BLOCK_BYTES, SMALL_CHANGESET_BYTES,
-};
+use pgr_core::limits::{CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX, POOL_BLOCK_BYTES};
 use pgr_core::session::savepoints::{KeyStamp, KeyTruncations, Savepoints};
 use pgr_core::shmem::row_hashes::{GROUPS, Sums};
 use pgr_core::shmem::{Class, horizon};
@@ -165,19 +163,20 @@ pub fn excess() -> Excess {
         let builder = state.builder.as_ref();
         builder.map_or(Excess::default(), |b| {
             let (keys, entries) = (b.keys_bytes(), b.entries_bytes());
-            if keys + entries <= SMALL_CHANGESET_BYTES {
+            if !bounds::SMALL_CHANGESET_BYTES.is_exceeded_by(keys + entries) {
                 return Excess::default();
             }
             // The keys and the entries must fit into one changeset, beside the next change.
             let limit = (largest() * 7 / 16).min(guc::changeset_memory());
-            let limit = limit.max(SMALL_CHANGESET_BYTES);
+            let limit = limit.max(bounds::SMALL_CHANGESET_BYTES.get());
             let (large, keys_count) = (b.has_fragments(), b.counts().0 as usize);
             let entries_max = if large || state.changes_schema {
-                limit.min(FRAGMENT_BYTES)
+                limit.min(bounds::FRAGMENT_BYTES.get())
             } else {
                 limit
             };
-            let is_slow = b.counts().1 > AT_TURN_ENTRIES_MAX || entries > AT_TURN_BYTES_MAX;
+            let is_slow = bounds::AT_TURN_ENTRIES_MAX.is_exceeded_by(b.counts().1 as usize)
+                || bounds::AT_TURN_BYTES_MAX.is_exceeded_by(entries);
             // What goes ahead only to save time keeps the keys of its rows.
             let is_huge = large && (state.changes_schema || state.ahead_bytes + entries > limit);
             Excess {
@@ -376,12 +375,13 @@ pub fn largest() -> usize {
     said.unwrap_or(own).min(own).min(CHANGESET_BYTES_MAX)
 }
 
+/// A transaction sends its changes ahead in fragments, so only a single change can be too large.
 pub fn too_large(bytes: usize) -> PgError {
     let largest = largest();
     let hint = if largest < CHANGESET_BYTES_MAX {
-        "Split it into several transactions, make rows smaller, or raise replication_imessage_buffers on the members that have the least."
+        "Make rows smaller, or raise replication_imessage_buffers on the members that have the least."
     } else {
-        "Split it into several transactions."
+        "Make rows smaller."
     };
     PgError::new("54000", "transaction changes too much to be replicated")
         .detail(format!(
@@ -450,7 +450,7 @@ impl Pending {
         let has_entries = builder.counts().1 > 0;
         let (is_large, are_many) = (
             builder.has_fragments(),
-            builder.entries_bytes() > SMALL_CHANGESET_BYTES,
+            bounds::SMALL_CHANGESET_BYTES.is_exceeded_by(builder.entries_bytes()),
         );
         let goes_ahead = match self.changes_schema {
             true => is_large || are_many,

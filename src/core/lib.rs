@@ -3,6 +3,7 @@
 //!
 //! `ARCHITECTURE.md` describes the design, the path of a transaction and the order of the modules.
 
+pub mod bounds;
 pub mod certifier;
 pub mod changeset;
 pub mod codec;

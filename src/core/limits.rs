@@ -1,4 +1,7 @@
 //! All limits of the system. Assertions check their relations at compile time.
+//!
+//! Those that `bounds.rs` lists are used through that module, except for the sizes of arrays and
+//! the checks of decoders.
 
 use std::time::Duration;
 
@@ -8,10 +11,10 @@ pub const MEMBERS_MAX: usize = 64;
 pub const ANSWERS_KEPT: usize = 1024;
 /// A new index is built in the order of commits if its table has at most this many pages. Larger
 /// ones are built in the background.
-pub const INDEX_BUILD_PAGES_MAX: u32 = 8192;
+pub const INDEX_BUILD_PAGES_MAX: usize = 8192;
 /// Before an index of a larger table is built, other members get what came before. They build it at
 /// the same time.
-pub const INDEX_AHEAD_PAGES: u32 = 128;
+pub const INDEX_AHEAD_PAGES: usize = 128;
 /// Maximum size of a changeset with its header. A transaction with a larger one fails at its origin
 /// with 54000.
 pub const CHANGESET_BYTES_MAX: usize = 64 << 20;
@@ -38,11 +41,11 @@ pub const SMALL_CHANGESET_BYTES: usize = 64 << 10;
 pub const COMPRESSED_FROM_BYTES: usize = 2 << 10;
 /// With the new defaults, a transaction with more entries or more of their bytes sends them ahead.
 /// At its turn it would hold up all others for more than a few tenths of a second.
-pub const AT_TURN_ENTRIES_MAX: u32 = 16 << 10;
+pub const AT_TURN_ENTRIES_MAX: usize = 16 << 10;
 /// See [`AT_TURN_ENTRIES_MAX`]. A batch of COPY is one entry.
 pub const AT_TURN_BYTES_MAX: usize = 2 << 20;
 /// Maximum number of a transaction's fragments that are not ordered yet.
-pub const FRAGMENTS_AHEAD: u32 = 4;
+pub const FRAGMENTS_AHEAD: usize = 4;
 /// Ordered fragments that stay in memory for a helper that applies them before their changeset
 /// arrives. Older ones are read from the group log.
 pub const STREAM_KEPT_MAX: usize = 8;
@@ -72,7 +75,7 @@ pub const OPEN_SILENT_BYTES: u64 = 4 << 30;
 /// Disk space of the group log that must stay free when fragments are written.
 pub const LOG_RESERVE_BYTES: u64 = 256 << 20;
 /// Without `replication_log_keep_size`, at least so much of the log is kept for an absent member.
-pub const LOG_KEEP_BYTES: u64 = 1 << 30;
+pub const LOG_KEEP_BYTES: usize = 1 << 30;
 /// So many of the newest segments are read at a start. Of older ones, only summaries are.
 pub const LOG_SEGMENTS_READ: usize = 64;
 /// A member that catches up takes no deliveries while so many changesets wait for a helper.
@@ -107,7 +110,7 @@ pub const READ_KEYS_MAX: usize = 16 << 10;
 pub const READ_POINTS_MAX: usize = 256;
 /// With more keys than this, a changeset no longer names new index entries for SERIALIZABLE
 /// searches.
-pub const ENTRY_KEYS_MAX: u32 = 8 << 10;
+pub const ENTRY_KEYS_MAX: usize = 8 << 10;
 /// Exported snapshots that the members can share at a time. Each takes a process on every member.
 pub const EXPORTS_MAX: usize = 16;
 /// Templates that a member copies at a time, each in a process, ahead of their CREATE DATABASE.
@@ -133,8 +136,8 @@ pub const LOSSES_BEFORE_RESERVATION: u32 = 8;
 /// Bytes of a client's messages that are kept for running a query again.
 pub const REPEATED_BYTES_MAX: usize = 256 << 10;
 /// Minimum number of delivered messages between two checkpoints of the certification state.
-pub const CHECKPOINT_EVERY_MESSAGES: u64 = 10_000;
-/// Maximum number of transactions of one member between multicast and verdict.
+pub const CHECKPOINT_EVERY_MESSAGES: usize = 10_000;
+/// Maximum number of a member's own messages that are not delivered. Further ones wait.
 pub const IN_FLIGHT_MAX: usize = 4096;
 /// Size of the table of waiters for the commit order. If more certified transactions are in flight
 /// on a server, some of them must poll.
@@ -195,6 +198,24 @@ const _: () = assert!(HELPER_SMALL_MAX <= HELPER_RUN_MAX);
 /// A helper gets no further changesets at once after this many bytes, as they were sent. The
 /// smallest pool has room for twice as many.
 pub const HELPER_RUN_BYTES: usize = 512 << 10;
+/// A helper's batch takes no more changesets once their entries have so many bytes. They are all
+/// decompressed at once.
+pub const APPLY_BATCH_BYTES: usize = 4 << 20;
+/// A batch takes at most so many changesets that depend on others in it. Each may add a version of
+/// the same row, which all later ones must pass, because none is pruned before the commit.
+pub const APPLY_BATCH_DEPENDENT_MAX: usize = 32;
+/// Most rows that a helper writes to the heap and the indexes together.
+pub const APPLY_ROWS_TOGETHER: usize = 512;
+/// Most tables that a helper keeps open from one transaction to the next.
+pub const APPLY_TABLES_KEPT: usize = 512;
+/// With so many bytes of sorted index entries, a helper inserts all of them.
+pub const APPLY_SORTED_BYTES_MAX: usize = 4 << 20;
+/// It also does so once entries wait for so many indexes.
+pub const APPLY_SORTED_INDEXES_MAX: usize = 256;
+/// The comparison of rows reads a table with more pages in pieces.
+pub const COMPARED_WHOLE_PAGES_MAX: usize = 2048;
+/// Rows of the first piece. The time that it takes decides on the next one.
+pub const COMPARED_FIRST_ROWS: usize = 10_000;
 /// Maximum size of a checkpoint of the certification state. It may exceed that of a batch of
 /// messages.
 pub const CHECKPOINT_BYTES_MAX: usize = 512 << 20;
@@ -210,7 +231,7 @@ pub const FRAME_PART_BYTES: usize = 1 << 20;
 pub const FRAME_WHOLE_BYTES_MAX: usize = CHECKPOINT_BYTES_MAX + LOG_RECORD_BYTES_MAX;
 /// Maximum number of proposed entries that are not committed. While there are as many, the leader
 /// collects messages for the next entry.
-pub const PIPELINE_ENTRIES_MAX: u64 = 64;
+pub const PIPELINE_ENTRIES_MAX: usize = 64;
 /// Maximum bytes of proposed entries that are not committed. The last entry may exceed it.
 pub const PIPELINE_BYTES_MAX: usize = 16 << 20;
 /// Maximum payload of a member's own messages that are not delivered.
@@ -222,6 +243,15 @@ pub const LOG_CACHE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of log entries that stay in memory while this member knows of no member that lags. It may
 /// become the leader.
 pub const LOG_CACHE_BYTES_MIN: usize = 2 << 20;
+/// With so many outputs of the engine, further ones wait until these are handled. So a backlog is
+/// worked off within the processor's cache.
+pub const ENGINE_OUTPUTS_MAX: usize = 256;
+/// Entries of a segment that are returned at once. The caller drops them at each append, and asks
+/// again.
+pub const READ_RUN_ENTRIES_MAX: usize = 4096;
+/// Segments that stay in memory. Members that catch up at different places ask in turns, and each
+/// message to one of them would otherwise cost a whole segment.
+pub const READ_SEGMENTS_KEPT: usize = 4;
 /// A follower starts an election after this many ticks of silence, or up to twice as many, at
 /// random.
 pub const ELECTION_TICKS: usize = 10;
@@ -233,6 +263,13 @@ pub const IN_STEP_ENTRIES_MAX: u64 = 64;
 pub const LOCK_HOMES_MAX: usize = 1024;
 /// The lock manager takes or frees so many locks of one member in a turn of the coordinator.
 pub const LOCKS_IN_SLICE: usize = 4096;
+/// A frame of the lock manager takes no further message once it has so many locks.
+pub const LOCKS_IN_FRAME: usize = 16 << 10;
+/// Maximum number of locks, and of values of one sequence, that a session asks for ahead at once.
+pub const PREFETCH_MAX: usize = 4096;
+/// In the search for deadlocks, a waiter has edges to so many of those ahead of it. They have edges
+/// to the others.
+pub const QUEUE_EDGES_MAX: usize = 8;
 /// Maximum number of tables and sequences that a member lends at a time, and of each kind that it
 /// borrows.
 pub const LOANS_MAX: usize = 256;

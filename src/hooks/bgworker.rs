@@ -9,6 +9,7 @@ use crate::process::{databases, disks, membership};
 use crate::utility::classify;
 use pgr_core::datadir::diverged;
 use pgr_core::datadir::resync_files::{self, Adoption};
+use pgr_core::datadir::small_bounds;
 use pgr_core::group_state::{GroupState, HAS_FAILED, MemberRole};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::c_int;
@@ -52,6 +53,16 @@ pub fn adopt_copy() -> Result<()> {
     Ok(())
 }
 
+fn shrink_bounds() -> std::io::Result<()> {
+    let requested = small_bounds::requested()?;
+    if let Some(seed) = small_bounds::settle(Path::new(shmem::DATA_DIR), requested)? {
+        small_bounds::apply(seed)?;
+        let news = format!("this server is for tests only: it has the small bounds of seed {seed}");
+        elog::log(sys::LOG, &news);
+    }
+    Ok(())
+}
+
 /// Runs in the postmaster before it reads shared_preload_libraries. All later processes inherit the
 /// results.
 pub fn postmaster_start() -> Result<()> {
@@ -60,6 +71,8 @@ pub fn postmaster_start() -> Result<()> {
     if guc::gcs().is_none() {
         return Ok(());
     }
+    shrink_bounds()
+        .map_err(|e| PgError::new("55000", format!("could not use small bounds: {e}")))?;
     let wake = nix::sys::eventfd::EventFd::from_value_and_flags(
         0,
         nix::sys::eventfd::EfdFlags::EFD_NONBLOCK | nix::sys::eventfd::EfdFlags::EFD_CLOEXEC,

@@ -3,11 +3,12 @@
 use crate::pg::guard::{PgError, Result};
 use crate::pg::shmem;
 use crate::process::log_dir;
+use pgr_core::bounds;
 use pgr_core::datadir::resync_files::{self, archive};
 use pgr_core::datadir::room;
 use pgr_core::gcs::egcs::disk::FileDisk;
 use pgr_core::gcs::egcs::summary;
-use pgr_core::limits::{LOG_KEEP_BYTES, LOG_SEGMENTS_READ};
+use pgr_core::limits::LOG_KEEP_BYTES;
 use pgr_core::runtime::disk_probe::DiskProbe;
 use pgr_core::shmem::clock;
 use pgr_core::transport::quiet_thread;
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
 /// The data is measured so often, or after so much log, because it may have grown by as much.
-const MEASURE_AFTER: (Duration, u64) = (Duration::from_secs(600), LOG_KEEP_BYTES / 4);
+const MEASURE_AFTER: (Duration, u64) = (Duration::from_secs(600), LOG_KEEP_BYTES as u64 / 4);
 /// Folders that a commit needs. Each may be on a disk of its own.
 const FOLDERS: [&str; 4] = [shmem::DATA_DIR, "base", "pg_wal", "pg_group/log"];
 
@@ -77,7 +78,10 @@ fn tend_log() {
             reports.disks.data_bytes.store(bytes + 1, Relaxed);
             measured = Some((Instant::now(), log));
         }
-        let _ = summary::renew(&FileDisk::open(log_dir::path()), LOG_SEGMENTS_READ);
+        let _ = summary::renew(
+            &FileDisk::open(log_dir::path()),
+            bounds::LOG_SEGMENTS_READ.get(),
+        );
         std::thread::sleep(SUMMARY_INTERVAL);
     }
 }

@@ -6,7 +6,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
 use crate::process::{databases, starting};
 use pgr_core::datadir::group_file::replace;
-use pgr_core::datadir::resync_files::files::found;
+use pgr_core::datadir::missing::found;
 use pgr_core::group_state::MemberRole;
 use std::fs;
 use std::path::Path;

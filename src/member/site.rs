@@ -101,7 +101,6 @@ pub(super) fn site_of(options: &Options, trust: Trust) -> std::result::Result<Si
         } else {
             collations::stored()
         },
-        // Nothing is cut before the disk has been looked at.
         // Nothing goes before the supervisor knows who needs it.
         log_keep_bytes: u64::MAX,
         helpers: guc::helpers(),

@@ -199,7 +199,6 @@ pub(super) fn of_verdict(message: ToWorker, own: u64) -> Option<PgError> {
         ToWorker::NotPrimary { ticket } if ticket == own => closed_in(GroupState::NoQuorum),
         ToWorker::FragmentsLost { ticket } if ticket == own => fragments_lost(),
         ToWorker::Fenced { ticket } if ticket == own => locks_lost(),
-        ToWorker::Busy { ticket } if ticket == own => busy(),
         _ => return None,
     })
 }

@@ -8,9 +8,10 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
 use crate::process::{channel, log_dir, membership};
+use pgr_core::bounds;
 use pgr_core::changeset::encode::Taken;
 use pgr_core::changeset::fragment::{FRAGMENT_HEADER_BYTES, FragmentsOf, fragment_header};
-use pgr_core::limits::{FRAGMENTS_AHEAD, LOG_RESERVE_BYTES};
+use pgr_core::limits::LOG_RESERVE_BYTES;
 use pgr_core::shmem::imsg::message::ToCoordinator;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
@@ -96,7 +97,7 @@ pub fn put(taken: Taken<Vec<u8>>) {
 /// Sends all waiting entries, as fast as the group orders them. Serves interrupts.
 pub fn send() -> Result<()> {
     while are_left() {
-        await_unordered(FRAGMENTS_AHEAD - 1)?;
+        await_unordered(bounds::FRAGMENTS_AHEAD.get() as u32 - 1)?;
         outgoing::room_wait().until(|| look().and_then(|()| send_next()))?;
     }
     look()
@@ -109,9 +110,9 @@ pub fn try_send() -> bool {
         look().is_ok()
             && channel::slot().requests_up.room() > 1
             && with(|ahead| {
-                ahead
-                    .as_ref()
-                    .is_some_and(|a| a.unordered < 2 * FRAGMENTS_AHEAD)
+                ahead.as_ref().is_some_and(|a| {
+                    !bounds::FRAGMENTS_AHEAD.is_reached_by(a.unordered as usize / 2)
+                })
             })
     };
     while are_left() && may_send() && send_next().is_ok_and(|is_sent| is_sent) {}

@@ -10,6 +10,7 @@ const LAYERS: &[&str] = &[
     "ids",
     "codec",
     "limits",
+    "bounds",
     "mode",
     "group_state",
     "sequence",

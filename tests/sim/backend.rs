@@ -467,7 +467,6 @@ impl Server {
                 | Outcome::Reserved { .. }
                 | Outcome::FragmentsLost
                 | Outcome::NotPrimary
-                | Outcome::Busy
                 | Outcome::Withdrawn,
             ) => Told::Aborted,
             (_, Outcome::Unknown) => Told::Unknown,

@@ -24,10 +24,11 @@ mod tunnel;
 mod wait_rule;
 mod world;
 
+use pgr_core::datadir::small_bounds;
 use scenario::{Kind, Plant};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, Once};
 use world::{Summary, World};
 
 const KINDS: [Kind; 3] = [Kind::GroupLocks, Kind::LocalLocks, Kind::OverSystem];
@@ -39,7 +40,18 @@ fn variable(name: &str) -> Option<u64> {
     })
 }
 
+/// Shrinks the bounds of this process, if `PGR_SMALL_BOUNDS` asks for that.
+fn choose_bounds() {
+    static CHOSEN: Once = Once::new();
+    CHOSEN.call_once(|| {
+        if let Some(seed) = small_bounds::requested().expect("a seed") {
+            small_bounds::apply(seed).expect("small bounds");
+        }
+    });
+}
+
 fn run(seed: u64, kind: Kind, plant: Plant) -> Result<Summary, String> {
+    choose_bounds();
     catch_unwind(AssertUnwindSafe(|| {
         World::new(seed, kind, plant, false).run()
     }))
@@ -225,6 +237,7 @@ fn seeds_of_rows(kind: Kind) {
 /// without SEED it shows that a seed is one history.
 #[test]
 fn replay() {
+    choose_bounds();
     if let Some(seed) = variable("SEED") {
         let name = std::env::var("KIND").unwrap_or_else(|_| format!("{:?}", KINDS[0]));
         let is_it = |kind: &Kind| format!("{kind:?}").eq_ignore_ascii_case(&name);

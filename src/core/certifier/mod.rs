@@ -19,6 +19,7 @@ pub use checkpoint::DecodeError;
 pub use reservation::Reservations;
 pub use summary::Source;
 
+use crate::bounds;
 use crate::changeset::Key;
 use crate::ids::{Gid, MemberId};
 use crate::writeset::key::{
@@ -337,6 +338,7 @@ impl Certifier {
         }
         self.history.close(origin);
         while self.history.weight_above(self.floor) > self.config.keys_max as u64 {
+            bounds::CERTIFIER_KEYS_MAX.note(true);
             let next = self.floor.next();
             if let Some(summary) = &mut self.summary {
                 let by = (next, self.history.origin(next));

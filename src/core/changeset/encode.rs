@@ -15,8 +15,9 @@ use super::header::{CHECKSUM, HEADER_BYTES_MAX, Header, HeaderBytes};
 use super::schema::{self, SchemaStep};
 use super::sink::{Full, Sink, copy_from};
 use super::sink_writer::SinkWriter;
+use crate::bounds;
 use crate::ids::Oid;
-use crate::limits::{CHANGESET_BYTES_MAX, FRAGMENT_BYTES, FRAGMENT_PART_BYTES, KEYS_EXACT_MAX};
+use crate::limits::{CHANGESET_BYTES_MAX, FRAGMENT_BYTES, FRAGMENT_PART_BYTES};
 use crate::row::tuple::{TupleBytes, bitmap_bytes};
 use crate::writeset::key::{BEFORE_FIRST, KEY_BLIND, KEY_FLAGS, KEY_READ, KEY_RELATION, Key, Keys};
 use crate::writeset::table_mode::Coarse;
@@ -172,9 +173,9 @@ impl<S: Sink> Builder<S> {
             next_fragment: 0,
             coarse: BTreeMap::new(),
             coarsened: 0,
-            fragment_bytes: FRAGMENT_BYTES,
-            part_bytes: FRAGMENT_PART_BYTES,
-            keys_exact_max: KEYS_EXACT_MAX,
+            fragment_bytes: bounds::FRAGMENT_BYTES.get(),
+            part_bytes: bounds::FRAGMENT_BYTES.get() / (FRAGMENT_BYTES / FRAGMENT_PART_BYTES),
+            keys_exact_max: bounds::KEYS_EXACT_MAX.get(),
         }
     }
 
@@ -616,7 +617,7 @@ impl<S: Sink> Builder<S> {
         let mut ends = Vec::new();
         let (mut start, mut last) = (0, 0);
         for at in parts.iter().map(|part| part.at).chain([bytes]) {
-            if at - start > self.fragment_bytes && last > start {
+            if last > start && bounds::FRAGMENT_BYTES.note(at - start > self.fragment_bytes) {
                 ends.push(last);
                 start = last;
             }
@@ -650,7 +651,7 @@ impl<S: Sink> Builder<S> {
     /// Whether there are so many keys that [`Builder::coarsen`] should be called.
     #[must_use]
     pub fn has_many_keys(&self) -> bool {
-        self.keys_count as usize > self.keys_exact_max
+        bounds::KEYS_EXACT_MAX.note(self.keys_count as usize > self.keys_exact_max)
     }
 
     /// Removes duplicate keys. If there are still too many, the rows of whole relations lose their

@@ -2,6 +2,7 @@
 //! hash of a key would have different meanings.
 
 use super::message::VERSION;
+use crate::bounds;
 use crate::gcs::egcs::kind::{self, ByLibrary};
 use crate::mode::Release;
 
@@ -38,6 +39,9 @@ fn of_format(version: u8, major: u16, libc: &str, icu: &str) -> String {
     );
     if major != FIRST_MAJOR {
         rest += &format!(" on PostgreSQL {major}");
+    }
+    if let Some(seed) = bounds::seed() {
+        rest += &format!(" with the small bounds of seed {seed}");
     }
     kind::join(&rest, [libc, icu])
 }

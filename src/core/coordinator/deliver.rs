@@ -9,6 +9,7 @@ use super::open_transactions::Fragments;
 use super::replicated::Replicated;
 use super::step::Coordinator;
 use super::streaming::StreamingState;
+use crate::bounds;
 use crate::certifier::Verdict;
 use crate::certifier::pins::PinStep;
 use crate::changeset::LockMode;
@@ -412,6 +413,7 @@ impl Coordinator {
             ..
         } = self.config.parameters;
         let state = if self.replicated.checkpoint_due(checkpoint_messages) {
+            bounds::CHECKPOINT_EVERY_MESSAGES.note(true);
             self.replicated.checkpoint()
         } else if self.replicated.is_long(checkpoint_bytes) && self.all_run(Release::V0_2) {
             self.replicated.checkpoint_between()

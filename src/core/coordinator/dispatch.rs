@@ -26,13 +26,11 @@ use super::gid_map::GidMap;
 use super::open_transactions::FragmentPosition;
 use super::pool::Pool;
 use super::streaming::StreamedApplies;
+use crate::bounds;
 use crate::changeset::outline::Outline;
 use crate::gcs::Delivery;
 use crate::ids::{Gid, MemberId, MessageId};
-use crate::limits::{
-    HELPER_ATTEMPTS_MAX, HELPER_RUN_BYTES, HELPER_RUN_MAX, HELPERS_MAX, PAUSE_DOUBLINGS,
-    POOL_BLOCK_BYTES,
-};
+use crate::limits::{HELPER_ATTEMPTS_MAX, HELPERS_MAX, PAUSE_DOUBLINGS, POOL_BLOCK_BYTES};
 use crate::shmem::imsg::message::{ApplyRequest, ToHelper};
 use crate::shmem::imsg::run;
 use bytes::Bytes;
@@ -205,8 +203,8 @@ impl Dispatch {
     /// Queues a delivered changeset. If there is no room in memory, its bytes stay in the log.
     pub fn push(&mut self, gid: Gid, mut work: Work, delivery: &Delivery) {
         if let Payload::Memory(bytes) = &work.payload
-            && self.bytes + bytes.len() > self.bytes_max
             && !self.queue.is_empty()
+            && bounds::APPLY_QUEUE_BYTES_MAX.note(self.bytes + bytes.len() > self.bytes_max)
         {
             work.payload = Payload::Log {
                 bytes: bytes.len(),
@@ -411,7 +409,11 @@ impl Dispatch {
                 };
                 let alone = !work.is_one_of_many() || self.streamed.has(gid);
                 let belongs = work.database == database && self.pool.is_settled(database, gid);
-                if given > 0 && (alone || !belongs || changeset.len() > room.bytes) {
+                if given > 0
+                    && (alone
+                        || !belongs
+                        || bounds::HELPER_RUN_BYTES.note(changeset.len() > room.bytes))
+                {
                     break;
                 }
                 room.bytes = room.bytes.saturating_sub(changeset.len());
@@ -466,8 +468,8 @@ impl Dispatch {
             return None;
         }
         let is_before = |(has, work): (Gid, &Work)| has < gid && self.is_small(has, work);
-        let takes =
-            |given: &GidMap<Work>| given.len() < self.small_max && given.iter().all(is_before);
+        let is_full = |count| bounds::HELPER_SMALL_MAX.note(count >= self.small_max);
+        let takes = |given: &GidMap<Work>| !is_full(given.len()) && given.iter().all(is_before);
         let ordinary = self.pool.of(work.database);
         // The last busy one becomes free for a schema change that waits.
         let is_busy = |h: &usize| matches!(self.helpers[*h], Helper::Busy(_));
@@ -488,9 +490,9 @@ impl Dispatch {
             changesets: if self.pool.kept(database) == Some(helper as usize) {
                 1
             } else {
-                share.min(HELPER_RUN_MAX)
+                bounds::HELPER_RUN_MAX.cap(share)
             },
-            bytes: HELPER_RUN_BYTES,
+            bytes: bounds::HELPER_RUN_BYTES.get(),
         }
     }
 
@@ -509,7 +511,9 @@ impl Dispatch {
     /// each helper as far as memory allows, and in any case the first `at_least`.
     fn read_ahead(&mut self, at_least: usize, out: &mut Vec<Effect>) {
         let ordinary = self.pool.ordinary;
-        let room = self.bytes_max.min(ordinary * HELPER_RUN_BYTES);
+        let room = self
+            .bytes_max
+            .min(ordinary * bounds::HELPER_RUN_BYTES.get());
         let head = self.queue.iter_mut().take(ordinary * READ_AHEAD_MAX);
         let mut bytes_so_far = 0;
         for (nth, (gid, work)) in head.enumerate() {

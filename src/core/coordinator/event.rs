@@ -2,6 +2,7 @@
 
 use super::message::{Capabilities, Relations, Role};
 use super::open_transactions::{Bounds, OpenStats};
+use crate::bounds;
 use crate::certifier::pins::Refusal;
 use crate::changeset::LockMode;
 use crate::changeset::fragment::FragmentsOf;
@@ -493,8 +494,6 @@ pub enum Outcome {
     /// Nothing was sent, because the majority is missing for longer than an election takes, or the
     /// group is not open here. It may be starting or leaving.
     NotPrimary,
-    /// Nothing was sent, because too many multicasts are in flight.
-    Busy,
     /// Nothing was sent, because the message is too large for the engine.
     TooBig,
     /// Nothing was sent, because the changeset can't be decoded or names another origin.
@@ -594,15 +593,15 @@ pub struct MemberStats {
 impl Default for GroupParameters {
     fn default() -> Self {
         GroupParameters {
-            checkpoint_messages: limits::CHECKPOINT_EVERY_MESSAGES,
-            checkpoint_bytes: limits::LOG_SEGMENT_BYTES as u64,
+            checkpoint_messages: bounds::CHECKPOINT_EVERY_MESSAGES.get() as u64,
+            checkpoint_bytes: bounds::LOG_SEGMENT_BYTES.get() as u64,
             digest_gids: limits::DIGEST_EVERY_GIDS,
-            keys_max: limits::CERTIFIER_KEYS_MAX,
+            keys_max: bounds::CERTIFIER_KEYS_MAX.get(),
             quorum_ticks: limits::QUORUM_LOST_TICKS,
             status_ticks: limits::STATUS_IDLE_TICKS,
-            queue_bytes: limits::APPLY_QUEUE_BYTES_MAX,
-            backlog_max: limits::BACKLOG_MAX,
-            small_max: limits::HELPER_SMALL_MAX,
+            queue_bytes: bounds::APPLY_QUEUE_BYTES_MAX.get(),
+            backlog_max: bounds::BACKLOG_MAX.get(),
+            small_max: bounds::HELPER_SMALL_MAX.get(),
             open: Bounds {
                 admit: limits::OPEN_ADMIT_BYTES,
                 all: limits::OPEN_BYTES_MAX,

@@ -12,7 +12,6 @@ use crate::changeset::fragment::{FragmentsOf, decode_header};
 use crate::gcs::{Chunks, Refused};
 use crate::group_state::GroupState;
 use crate::ids::MessageId;
-use crate::limits::IN_FLIGHT_MAX;
 use crate::locks::directory::{Claim, Order};
 use bytes::Bytes;
 
@@ -27,9 +26,6 @@ impl Coordinator {
     ) {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(ticket), Outcome::NotPrimary, out);
-        }
-        if self.in_flight.changesets() >= IN_FLIGHT_MAX {
-            return self.verdict(Some(ticket), Outcome::Busy, out);
         }
         // The changeset is checked when it is delivered, here as on every member.
         let message = match claim {

@@ -5,10 +5,11 @@ use super::event::MemberStats;
 use super::message::Role;
 use super::open_transactions::OpenStats;
 use super::vitals::Time;
+use crate::bounds;
 use crate::codec::{fields, variants};
 use crate::gcs::{LogSize, Retention, TICK_MS};
 use crate::ids::{Gid, MemberId};
-use crate::limits::{LOG_KEEP_BYTES, LOG_RESERVE_BYTES};
+use crate::limits::LOG_RESERVE_BYTES;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -42,10 +43,12 @@ impl Space {
         let room = self.free.saturating_add(kept);
         let worthwhile = (room / 2).min(self.data.unwrap_or(u64::MAX));
         let for_copy = room.saturating_sub(SHORT_BYTES.max(room / 8));
+        let least = bounds::LOG_KEEP_BYTES.get() as u64;
+        bounds::LOG_KEEP_BYTES.note(kept > least);
         Retention {
-            bytes: self.keep_size.unwrap_or(LOG_KEEP_BYTES.max(worthwhile)),
+            bytes: self.keep_size.unwrap_or(least.max(worthwhile)),
             copy: copy.map(|gid| (gid, for_copy)),
-            ..Retention::of(self.keep_size.unwrap_or(LOG_KEEP_BYTES))
+            ..Retention::of(self.keep_size.unwrap_or(least))
         }
     }
 }

@@ -14,6 +14,7 @@ use super::pin_expiry::PinExpiry;
 use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
+use crate::bounds;
 use crate::gcs::{MemberInfo, NOT_IN_LOG, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, Incarnation, MemberId};
@@ -159,7 +160,8 @@ impl Coordinator {
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         matches!(self.state, GroupState::Recovering | GroupState::Joining)
-            && self.dispatch.queued() >= self.config.parameters.backlog_max
+            && bounds::BACKLOG_MAX
+                .note(self.dispatch.queued() >= self.config.parameters.backlog_max)
     }
 
     /// Returns values for the statistics views.

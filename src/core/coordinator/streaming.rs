@@ -19,9 +19,10 @@
 use super::dispatch::{Dispatch, Helper};
 use super::event::{Effect, GcsCommand};
 use super::open_transactions::{FragmentPosition, Fragments};
+use crate::bounds;
 use crate::changeset::fragment::{Counted, begins_schema_change};
 use crate::ids::{Gid, MemberId};
-use crate::limits::{STREAM_KEPT_MAX, STREAM_REPORT_TICKS};
+use crate::limits::STREAM_REPORT_TICKS;
 use crate::shmem::imsg::message::ToHelper;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -219,7 +220,7 @@ impl Dispatch {
             apply.give(nth as u32, last, first, base, bytes, out);
             return;
         }
-        if apply.recent.len() == STREAM_KEPT_MAX {
+        if bounds::STREAM_KEPT_MAX.is_reached_by(apply.recent.len()) {
             apply.recent.pop_front();
         }
         apply.recent.push_back(Recent {
@@ -351,7 +352,8 @@ impl Dispatch {
                 out.push(Effect::Gcs(GcsCommand::Read { seq, index, id }));
             }
         }
-        apply.behind &= apply.ordered.saturating_sub(applied) > STREAM_KEPT_MAX as u32;
+        apply.behind &=
+            apply.ordered.saturating_sub(applied) > bounds::STREAM_KEPT_MAX.get() as u32;
         (apply.applied, apply.silent) = (applied, 0);
         (!apply.behind).then_some(applied)
     }

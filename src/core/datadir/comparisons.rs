@@ -4,6 +4,7 @@
 //! The files are not synced. What a crash takes from them is compared again.
 
 use super::group_file::DIR;
+use super::missing::found;
 use crate::codec::{Codec, fields};
 use crate::ids::Gid;
 use crate::row::piece::Piece;
@@ -108,10 +109,7 @@ impl Results {
 
     /// Removes all results, because their database is dropped. Another one may get its number.
     pub fn forget(&self) -> io::Result<()> {
-        match fs::remove_file(&self.0) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
+        found(fs::remove_file(&self.0)).map(drop)
     }
 
     /// Drops the results that later ones have replaced, and those of tables that are gone.

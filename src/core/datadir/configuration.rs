@@ -6,8 +6,9 @@
 
 use super::auto_conf::{line, without};
 use super::group_file::replace;
-use super::resync_files::files::{found, sync};
+use super::resync_files::files::sync;
 use crate::codec::{Codec, variants};
+use crate::datadir::missing::found;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 

@@ -1,6 +1,7 @@
 //! The copies that this member has given, and whose servers still need the group log.
 
 use super::group_file::{self, DIR};
+use super::missing::found;
 use crate::codec::Codec;
 use std::path::Path;
 use std::{fs, io};
@@ -21,8 +22,5 @@ pub fn write(data_dir: &Path, holds: &impl Codec) -> io::Result<()> {
 
 /// Removes those of a group that has ended.
 pub fn forget(data_dir: &Path) -> io::Result<()> {
-    match fs::remove_file(data_dir.join(DIR).join(FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+    found(fs::remove_file(data_dir.join(DIR).join(FILE))).map(drop)
 }

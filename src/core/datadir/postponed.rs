@@ -5,10 +5,11 @@
 //!
 //! A file `settings-OID` has the settings of the session that has asked for work on a relation.
 
+use super::missing::found;
 use crate::codec::Codec;
 use crate::locks::job::Work;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 
 const FOLDER: &str = "pg_group.postponed";
@@ -18,13 +19,6 @@ const BEGUN: &str = "begun";
 /// The postponed work of one database.
 #[derive(Debug)]
 pub struct Postponed(PathBuf);
-
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
-}
 
 fn work_of(path: &Path) -> Option<Work> {
     let digits = path.file_stem()?.to_str()?;
@@ -82,18 +76,18 @@ impl Postponed {
 
     /// Those settings, if there are any.
     pub fn settings(&self, relation: u32) -> io::Result<Option<Vec<u8>>> {
-        unless_missing(fs::read(self.settings_path(relation)))
+        found(fs::read(self.settings_path(relation)))
     }
 
     /// Forgets them.
     pub fn forget_settings(&self, relation: u32) -> io::Result<()> {
-        unless_missing(fs::remove_file(self.settings_path(relation))).map(drop)
+        found(fs::remove_file(self.settings_path(relation))).map(drop)
     }
 
     /// All work, in the order of its kinds.
     pub fn list(&self) -> io::Result<Vec<Work>> {
         let mut all = Vec::new();
-        for entry in unless_missing(fs::read_dir(&self.0))?.into_iter().flatten() {
+        for entry in found(fs::read_dir(&self.0))?.into_iter().flatten() {
             all.extend(work_of(&entry?.path()));
         }
         all.sort_by_cached_key(Work::encoded);
@@ -103,7 +97,7 @@ impl Postponed {
 
     /// Notes that work begins.
     pub fn begin(&self, work: Work) -> io::Result<()> {
-        unless_missing(fs::rename(
+        found(fs::rename(
             self.path(work),
             self.path(work).with_extension(BEGUN),
         ))
@@ -112,12 +106,12 @@ impl Postponed {
 
     /// Notes that it is done.
     pub fn end(&self, work: Work) -> io::Result<()> {
-        unless_missing(fs::remove_file(self.path(work).with_extension(BEGUN))).map(drop)
+        found(fs::remove_file(self.path(work).with_extension(BEGUN))).map(drop)
     }
 
     /// Forgets all work.
     pub fn clear(&self) -> io::Result<()> {
-        unless_missing(fs::remove_dir_all(&self.0)).map(drop)
+        found(fs::remove_dir_all(&self.0)).map(drop)
     }
 }
 

@@ -19,7 +19,8 @@ pub mod files;
 
 use super::database_list::List;
 use super::group_file::{DIR, MEMBERS, State, replace};
-use files::{BeforeChange, empty, found, list, merge, name, remove, sync};
+use crate::datadir::missing::found;
+use files::{BeforeChange, empty, list, merge, name, remove, sync};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;

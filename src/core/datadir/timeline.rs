@@ -12,8 +12,9 @@
 //! crash in between, the next start takes yet another one.
 
 use super::group_file::{self, DIR};
-use super::resync_files::files::{found, list, name, sync};
+use super::resync_files::files::{list, name, sync};
 use super::resync_files::{HISTORY, WAL};
+use crate::datadir::missing::found;
 use crate::gcs::egcs::members::IDENTITY_FILE;
 use std::fs::{self, File};
 use std::io;

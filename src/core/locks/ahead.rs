@@ -10,9 +10,6 @@ use crate::codec::fields;
 use crate::ids::Gid;
 use crate::writeset::hash::KeyHash;
 
-/// Most locks in a request, and most values of one sequence.
-pub const PREFETCH_MAX: usize = 4096;
-
 /// A request of a session. Each home gets its part.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Ahead {

@@ -10,9 +10,9 @@
 //! of its loss.
 
 use super::key::Space;
+use crate::bounds;
 use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, Incarnation, MemberId};
-use crate::limits::LOCK_HOMES_MAX;
 use crate::mode::{CURRENT_EDITION, GroupMode};
 use std::collections::BTreeMap;
 
@@ -405,7 +405,7 @@ impl Directory {
                         epoch: next,
                     },
                 );
-                if self.homes.len() > LOCK_HOMES_MAX {
+                if bounds::LOCK_HOMES_MAX.is_exceeded_by(self.homes.len()) {
                     self.drop_oldest_homes();
                 }
             }
@@ -474,7 +474,9 @@ impl Directory {
     /// again.
     fn drop_oldest_homes(&mut self) {
         let mut epochs: Vec<u64> = self.homes.values().map(|home| home.epoch).collect();
-        let kept_from = *epochs.select_nth_unstable(LOCK_HOMES_MAX / 4).1;
+        let kept_from = *epochs
+            .select_nth_unstable(bounds::LOCK_HOMES_MAX.get() / 4)
+            .1;
         self.homes.retain(|_, home| home.epoch >= kept_from);
         self.default.epoch = self.version + 1;
     }

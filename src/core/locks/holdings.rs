@@ -5,8 +5,8 @@
 
 use super::key::{Key, Lock, Mode, Owner, Space};
 use super::table::Table;
+use crate::bounds;
 use crate::ids::{Gid, MemberId};
-use crate::limits::LOCKS_IN_SLICE;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -182,7 +182,7 @@ impl Holdings {
         let numbers = names.iter().filter_map(|name| self.open.remove(name));
         let numbers: SmallVec<[u64; 8]> = numbers.collect();
         let count: usize = numbers.iter().map(|n| self.batches[n].locks.len()).sum();
-        if count > LOCKS_IN_SLICE {
+        if bounds::LOCKS_IN_SLICE.is_exceeded_by(count) {
             table.raise_floor(gid);
             numbers.into_iter().for_each(|number| self.discard(number));
             return false;
@@ -234,7 +234,7 @@ impl Holdings {
     /// Forgets a slice of the locks that have ended. Until then, sessions of this member ask their
     /// manager for such keys.
     pub fn sweep(&mut self, table: &mut Table<'_>) {
-        for _ in 0..LOCKS_IN_SLICE {
+        for _ in 0..bounds::LOCKS_IN_SLICE.get() {
             let Some(&number) = self.ended.last() else {
                 return;
             };

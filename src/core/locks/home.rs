@@ -6,13 +6,11 @@ use super::key::{Key, Lock, Mode, Owner, Space};
 use super::request::{Acquire, Answer, Locks, WaitPolicy};
 use super::survey::Edge;
 use super::table::Table;
+use crate::bounds;
 use crate::ids::{Gid, MemberId};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
-
-/// A waiter has edges to so many of those ahead of it. They have edges to the others.
-const QUEUE_EDGES_MAX: usize = 8;
 
 /// A request at its home.
 #[derive(Clone, Copy, Debug)]
@@ -465,7 +463,8 @@ impl Home {
                 };
                 out.extend(holders.blockers(waiter, wanted).map(edge(false)));
                 let rivals = holders.rivals(waiter, wanted, &queue[..place]);
-                out.extend(rivals.rev().take(QUEUE_EDGES_MAX).map(edge(true)));
+                let nearest = rivals.rev().take(bounds::QUEUE_EDGES_MAX.cap(place));
+                out.extend(nearest.map(edge(true)));
             }
         }
     }

@@ -2,17 +2,15 @@
 //! whatever happens to connections. It ends when either member loses its fencing token.
 
 use super::frame::{Frame, Message, Ticket};
-use crate::limits::LOCKS_IN_SLICE;
+use crate::bounds;
 use std::collections::VecDeque;
 
 /// Ticks without an acknowledgement after which messages are sent again. They double each time.
 const RESEND_TICKS: u32 = 3;
 const RESEND_TICKS_MAX: u32 = 24;
-/// A frame takes no further message once it has so many locks.
-const FRAME_LOCKS: usize = 16 << 10;
-/// No further message is sent while so many locks are sent and not acknowledged. So the release of
-/// a large transaction neither fills the connection nor makes one turn long.
-const WINDOW_LOCKS: usize = 4 * FRAME_LOCKS;
+/// No further message is sent while the locks of so many full frames are not acknowledged. So the
+/// release of a large transaction neither fills the connection nor makes one turn long.
+const WINDOW_FRAMES: usize = 4;
 /// Copying so many words of a filter is as much work as one lock.
 const WORDS_PER_LOCK: usize = 16;
 
@@ -41,7 +39,7 @@ fn weight(message: &Message) -> usize {
 /// Whether the sender of a frame may wait for its acknowledgement before it sends more.
 pub(super) fn is_full(frame: &Frame) -> bool {
     let weights = frame.messages.iter().map(|(_, message)| weight(message));
-    weights.sum::<usize>() >= FRAME_LOCKS
+    bounds::LOCKS_IN_FRAME.is_reached_by(weights.sum())
 }
 
 /// Takes so many locks out of a message, if it has more.
@@ -102,7 +100,7 @@ impl Link {
             timeout: RESEND_TICKS,
             received: 0,
             inbox: VecDeque::new(),
-            budget: LOCKS_IN_SLICE,
+            budget: bounds::LOCKS_IN_SLICE.get(),
         }
     }
 
@@ -110,7 +108,7 @@ impl Link {
     /// `reads_parts`.
     pub fn send(&mut self, version: u64, mut message: Message, reads_parts: bool) {
         while (reads_parts || matches!(message, Message::Release { .. }))
-            && let Some(part) = split(&mut message, LOCKS_IN_SLICE)
+            && let Some(part) = split(&mut message, bounds::LOCKS_IN_SLICE.get())
         {
             let part = match part {
                 // Only the last part is answered.
@@ -133,7 +131,8 @@ impl Link {
 
     /// Whether a message can be sent now.
     pub fn has_unsent(&self) -> bool {
-        self.sent < self.unacknowledged.len() && self.in_flight < WINDOW_LOCKS
+        self.sent < self.unacknowledged.len()
+            && self.in_flight < WINDOW_FRAMES * bounds::LOCKS_IN_FRAME.get()
     }
 
     /// Adds this link's part to a frame.
@@ -141,7 +140,7 @@ impl Link {
         (frame.fencing_tokens, frame.received) = (self.fencing_tokens, self.received);
         frame.sent = self.acknowledged + self.sent as u64;
         let mut locks = 0;
-        while locks < FRAME_LOCKS && self.has_unsent() {
+        while locks < bounds::LOCKS_IN_FRAME.get() && self.has_unsent() {
             let next = &self.unacknowledged[self.sent];
             locks += weight(&next.1);
             self.in_flight += weight(&next.1);
@@ -220,13 +219,13 @@ impl Link {
         let weights = sent.map(|(_, message)| weight(message));
         assert_eq!(weights.clone().sum::<usize>(), self.in_flight);
         assert!(
-            weights.rev().skip(1).sum::<usize>() < WINDOW_LOCKS,
+            weights.rev().skip(1).sum::<usize>() < WINDOW_FRAMES * bounds::LOCKS_IN_FRAME.get(),
             "the window is overfull"
         );
     }
 
     pub fn begin_turn(&mut self) {
-        self.budget = LOCKS_IN_SLICE;
+        self.budget = bounds::LOCKS_IN_SLICE.get();
     }
 
     pub fn tick(&mut self) {

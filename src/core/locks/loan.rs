@@ -15,9 +15,10 @@
 use super::ahead::Values;
 use super::filter::{self, Filter};
 use super::key::{Held, Lock, Mode, Space};
+use crate::bounds;
 use crate::codec::fields;
 use crate::ids::Gid;
-use crate::limits::{LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};
+use crate::limits::{LISTED_KEYS_MAX, LOANS_MAX};
 
 /// The tables and sequences that a session wants to borrow from one home.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -238,7 +239,7 @@ impl Loans {
 
     /// Whether a return would take more than one turn of the home, if it had any more locks.
     pub fn is_full(&self) -> bool {
-        self.unreported >= LOCKS_IN_SLICE
+        bounds::LOCKS_IN_SLICE.is_reached_by(self.unreported)
     }
 
     /// Whether a session may take a lock without its home. [`Mode::Whole`] must also keep others

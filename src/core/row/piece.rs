@@ -1,11 +1,11 @@
 //! The part of a large table that members compare with one snapshot.
 
+use crate::bounds;
 use crate::ids::MemberId;
 use std::time::Duration;
 
 /// A piece should take about so long, because its snapshot keeps VACUUM from removing rows.
 const PIECE_TIME: Duration = Duration::from_secs(1);
-const FIRST_ROWS: u32 = 10_000;
 
 /// Some rows of a table, in the order of its primary key. That order misses rows which the key's
 /// index lacks, so each member also looks for such rows in some of its own pages.
@@ -53,7 +53,7 @@ impl Piece {
     #[must_use]
     pub fn first(groups: u32, relation: u32, rows_per_page: u32) -> Piece {
         Piece {
-            rows: FIRST_ROWS,
+            rows: bounds::COMPARED_FIRST_ROWS.get() as u32,
             rows_per_page,
             ..Piece::whole(groups, relation)
         }
@@ -65,6 +65,7 @@ impl Piece {
     pub fn next(&self, key: &[u8], took: Duration, equal: &[MemberId]) -> Piece {
         let factor = PIECE_TIME.div_duration_f64(took).min(2.0);
         let members = equal.iter().copied();
+        bounds::COMPARED_FIRST_ROWS.note(true);
         Piece {
             rows: ((f64::from(self.rows) * factor) as u32).max(1),
             after: key.to_vec(),

@@ -12,7 +12,7 @@
 
 use super::start_error::StartError;
 use crate::datadir::group_file::{MEMBERS, replace};
-use crate::datadir::resync_files::files::found;
+use crate::datadir::missing::found;
 use crate::gcs::MemberInfo;
 use crate::gcs::egcs::members::Identity;
 use crate::ids::MemberId;

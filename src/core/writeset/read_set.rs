@@ -9,6 +9,7 @@ use super::key::KEY_BYTES_MAX;
 use super::key::{KEY_READ, KEY_RELATION};
 use super::key::{Key, LockMode};
 use super::range::SEARCH;
+use crate::bounds;
 use crate::ids::Gid;
 use crate::limits::{CHANGESET_BYTES_MAX, KEYS_EXACT_MAX, READ_KEYS_MAX};
 use std::collections::BTreeMap;
@@ -96,7 +97,7 @@ impl ReadSet {
             None => {
                 reads.keys.insert(hash, mode);
                 self.count += 1;
-                if self.count > READ_KEYS_MAX {
+                if bounds::READ_KEYS_MAX.is_exceeded_by(self.count) {
                     self.coarsen();
                 }
             }

@@ -135,7 +135,6 @@ impl PgHost {
             Outcome::Fragment { kept } => ToWorker::Fragment { ticket, kept },
             Outcome::FragmentsLost => ToWorker::FragmentsLost { ticket },
             Outcome::NotPrimary => ToWorker::NotPrimary { ticket },
-            Outcome::Busy => ToWorker::Busy { ticket },
             Outcome::TooBig | Outcome::Malformed => {
                 elog::log(
                     sys::WARNING,

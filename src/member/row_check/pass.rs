@@ -6,6 +6,7 @@ use super::stored::data_dir;
 use crate::pg::guard::Result;
 use crate::pg::{elog, query, shmem, sys, transaction};
 use crate::process::{databases, membership};
+use pgr_core::bounds;
 use pgr_core::coordinator::row_check::{Content, Finding};
 use pgr_core::datadir::comparisons::Progress;
 use pgr_core::ids::Oid;
@@ -25,8 +26,6 @@ const ROUNDS: u32 = 3;
 /// After a piece, its reader rests for this many times as long. So comparisons take 3 % of a
 /// processor.
 const REST: u32 = 33;
-/// A table with more pages is read in pieces.
-const WHOLE_PAGES_MAX: u32 = 2048;
 
 pub(super) struct Pass {
     /// Groups of the tables to read, one bit for each.
@@ -161,7 +160,8 @@ impl Pass {
         let pages = first(&format!(
             "SELECT sum(relpages) FROM pg_class WHERE oid IN ({relation}, (SELECT reltoastrelid FROM pg_class WHERE oid = {relation}))"
         ))?;
-        let has_pieces = pages.is_some_and(|pages| pages > WHOLE_PAGES_MAX)
+        let has_pieces = pages
+            .is_some_and(|pages| bounds::COMPARED_WHOLE_PAGES_MAX.is_exceeded_by(pages as usize))
             && shmem::group().all_run(Release::V0_6)
             && have_one_order();
         Ok(Some(match has_pieces {

@@ -12,8 +12,8 @@ use crate::pg::{catalog, guess, relation, sys};
 use crate::process::membership;
 use crate::worker::locks::session::Asker;
 use crate::worker::locks::{objects, prefetch, rows};
+use pgr_core::bounds;
 use pgr_core::ids::FIRST_NORMAL_OID;
-use pgr_core::locks::ahead::PREFETCH_MAX;
 use pgr_core::locks::key::{Lock, Mode, Space, object};
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char};
@@ -250,7 +250,10 @@ impl Guess {
             .map(|oid| Object::relation(*oid))
             .collect();
         let mut seen = BTreeSet::new();
-        while let Some(next) = left.pop().filter(|_| self.0.len() < PREFETCH_MAX) {
+        while let Some(next) = left
+            .pop()
+            .filter(|_| self.0.len() < bounds::PREFETCH_MAX.get())
+        {
             if seen.insert(next) && next.oid >= FIRST_NORMAL_OID {
                 self.strong(next, Mode::AccessExclusive);
                 self.row(next, Use::Delete)?;

@@ -11,8 +11,8 @@ use crate::pg::references::{self, Reference};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guess, sys, transaction};
 use crate::worker::locks::prefetch;
+use pgr_core::bounds;
 use pgr_core::changeset::LockMode;
-use pgr_core::locks::ahead::PREFETCH_MAX;
 use pgr_core::locks::key::Lock;
 use std::cell::Cell;
 use std::collections::btree_map::Entry;
@@ -152,7 +152,9 @@ impl Forecast {
 
     /// How many more would fit in place of those of AFTER triggers, which come last in a request.
     pub fn room_for_rows(&self) -> usize {
-        PREFETCH_MAX.saturating_sub(self.found.locks.len())
+        bounds::PREFETCH_MAX
+            .get()
+            .saturating_sub(self.found.locks.len())
     }
 
     pub fn finish(self) -> Result<Foreseen> {

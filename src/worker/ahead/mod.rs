@@ -27,7 +27,8 @@ use crate::pg::{guess, sequence as pg_sequence, shmem, sys, transaction};
 use crate::process::membership;
 use forecast::Forecast;
 use node::NodeGuess;
-use pgr_core::locks::ahead::{Ahead, PREFETCH_MAX};
+use pgr_core::bounds;
+use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::key::Space;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
@@ -288,7 +289,7 @@ fn draw_for_copy(oid: u32) -> Result<()> {
     }
     let next = with_copy(|query, drawn| {
         let before: u32 = drawn.extract_if(.., |d| d.0 == oid).map(|d| d.1).sum();
-        let count = (before.max(1) * COPY_VALUES).min(PREFETCH_MAX as u32);
+        let count = (before.max(1) * COPY_VALUES).min(bounds::PREFETCH_MAX.get() as u32);
         drawn.push((oid, count));
         (query, count)
     });

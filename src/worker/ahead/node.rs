@@ -11,7 +11,8 @@ use crate::process::membership;
 use crate::worker::locks::session::{self, Asker};
 use crate::worker::locks::{loans, prefetch, rows};
 use crate::worker::sequence;
-use pgr_core::locks::ahead::{Ahead, Choice, PREFETCH_MAX, SerialKey};
+use pgr_core::bounds;
+use pgr_core::locks::ahead::{Ahead, Choice, SerialKey};
 use pgr_core::locks::key::{Lock, Mode, Space};
 use std::collections::BTreeSet;
 use std::ffi::CStr;
@@ -107,7 +108,7 @@ impl NodeGuess {
             is_answered: false,
             refused: None,
             busy: BTreeSet::new(),
-            window: PREFETCH_MAX,
+            window: bounds::PREFETCH_MAX.get(),
             spare: SPARE_CANDIDATES,
         }
     }
@@ -146,7 +147,7 @@ impl NodeGuess {
         }
         let takes_all = waits && self.takes_all();
         let count = if takes_all {
-            PREFETCH_MAX
+            bounds::PREFETCH_MAX.get()
         } else {
             self.resized(row)
         };
@@ -192,7 +193,7 @@ impl NodeGuess {
                 mode => mode,
             };
             rows::await_free(Lock { mode, ..busy })?;
-            self.attempt(|window| window.foresee(PREFETCH_MAX))?;
+            self.attempt(|window| window.foresee(bounds::PREFETCH_MAX.get()))?;
             self.ask(&[], true)?;
         }
         Ok(())
@@ -272,14 +273,14 @@ impl NodeGuess {
     fn needed(&self) -> usize {
         self.node
             .rows_needed()
-            .unwrap_or(PREFETCH_MAX)
-            .min(PREFETCH_MAX)
+            .unwrap_or(bounds::PREFETCH_MAX.get())
+            .min(bounds::PREFETCH_MAX.get())
     }
 
     /// The number of rows that the next request is for.
     fn count(&self) -> usize {
         match self.node.skips {
-            true => PREFETCH_MAX.min(self.needed() + self.spare),
+            true => bounds::PREFETCH_MAX.cap(self.needed() + self.spare),
             false => self.window.min(self.needed()),
         }
     }
@@ -406,7 +407,7 @@ impl NodeGuess {
         let covered = refused.map_or(foreseen.rows(), |lock| foreseen.row_at(lock) + 1);
         self.refused = refused.map(|lock| foreseen.locks[lock]);
         if is_answered {
-            self.window = (2 * covered).clamp(WINDOW_MIN, PREFETCH_MAX);
+            self.window = (2 * covered).clamp(WINDOW_MIN, bounds::PREFETCH_MAX.get());
         }
         (self.is_answered, self.generation) = (is_answered, prefetch::generation());
     }
@@ -442,7 +443,7 @@ impl NodeGuess {
         let grant = prefetch::ask(self.asker(), request)?;
         (self.is_answered, self.generation) = (grant.is_some(), prefetch::generation());
         self.busy.extend(grant.into_iter().flat_map(|g| g.busy));
-        self.spare = PREFETCH_MAX.min(self.spare * SPARE_GROWTH);
+        self.spare = bounds::PREFETCH_MAX.cap(self.spare * SPARE_GROWTH);
         Ok(())
     }
 }

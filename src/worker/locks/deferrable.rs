@@ -9,14 +9,12 @@
 //! the balance is known, unless there are too many changes to remember.
 
 use crate::capture::row_locks::DEFERRABLE;
+use pgr_core::bounds;
 use pgr_core::changeset::Key;
 use pgr_core::ids::Gid;
 use pgr_core::locks::key;
 use pgr_core::session::savepoints::Savepoints;
 use std::collections::BTreeMap;
-
-/// A transaction remembers at most this many changes. Further values get their keys at once.
-const CHANGES_MAX: usize = pgr_core::limits::KEYS_EXACT_MAX;
 
 /// What has happened to a value.
 #[derive(Clone, Copy)]
@@ -50,7 +48,7 @@ impl Values {
     pub fn note(&mut self, subtransaction: u32, change: Change) -> Option<Key> {
         let count = self.changes.len();
         self.marks.before_capture(subtransaction, || count);
-        if count < CHANGES_MAX {
+        if !bounds::KEYS_EXACT_MAX.is_reached_by(count) {
             self.changes.push(change);
             return None;
         }
@@ -64,7 +62,7 @@ impl Values {
             let (rows, first) = values.entry(change.value).or_default();
             (*rows, *first) = (*rows + change.rows, first.or(change.lock_gid));
         }
-        let is_complete = self.changes.len() < CHANGES_MAX;
+        let is_complete = self.changes.len() < bounds::KEYS_EXACT_MAX.get();
         values.retain(|_, (rows, _)| *rows > 0 || !is_complete);
         let key = |(value, (_, first))| key_of(value, first);
         values.into_iter().filter_map(key).collect()

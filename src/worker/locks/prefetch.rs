@@ -13,8 +13,9 @@ use crate::pg::guard::Result;
 use crate::pg::{plan_rows, shmem, transaction};
 use crate::process::channel;
 use crate::process::wait::RequiredState;
+use pgr_core::bounds;
 use pgr_core::ids::Gid;
-use pgr_core::locks::ahead::{Ahead, Grant, PREFETCH_MAX};
+use pgr_core::locks::ahead::{Ahead, Grant};
 use pgr_core::locks::key::{Lock, Space};
 use pgr_core::locks::table::{Released, Table};
 use pgr_core::session::phase::Phase;
@@ -64,7 +65,7 @@ pub fn keep_missing(locks: &mut Locks) {
 /// or 0 if there is none.
 pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<Gid> {
     let request = Ahead {
-        locks: locks[..locks.len().min(PREFETCH_MAX)].to_vec(),
+        locks: locks[..bounds::PREFETCH_MAX.cap(locks.len())].to_vec(),
         ..Ahead::default()
     };
     Ok(ask(asker, request)?.map_or(Gid::ZERO, |grant| grant.gid))
@@ -129,7 +130,7 @@ fn ask_for_at_least(fewest: usize, asker: Asker, mut request: Ahead) -> Result<O
     }
     let room = with_table(|table| {
         request.locks.retain(|lock| is_missing(table, *lock));
-        table.prefetch_room(me()).min(PREFETCH_MAX)
+        table.prefetch_room(me()).min(bounds::PREFETCH_MAX.get())
     });
     let mut seen = BTreeSet::new();
     request.locks.retain(|lock| seen.insert(*lock));
@@ -179,14 +180,15 @@ fn fetched(request: &Ahead) -> Option<Space> {
         .filter(|(of, _)| *of == space)
         .map(|(_, count)| count)
         .sum();
-    (ASKED.with(|asked| asked.add(count)) >= 2 * PREFETCH_MAX || loans::fetches()).then_some(space)
+    (ASKED.with(|asked| asked.add(count)) >= 2 * bounds::PREFETCH_MAX.get() || loans::fetches())
+        .then_some(space)
 }
 
 /// Notes the locks that a deferred check is going to take.
 pub fn expect_at_commit(locks: impl Iterator<Item = Lock>) {
     with(|s| {
         let deferred = &mut s.transaction.deferred;
-        deferred.extend(locks.take(PREFETCH_MAX - deferred.len()));
+        deferred.extend(locks.take(bounds::PREFETCH_MAX.get() - deferred.len()));
     });
 }
 

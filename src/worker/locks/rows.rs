@@ -13,8 +13,8 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{shmem, transaction};
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::fairness::is_optimistic;
+use pgr_core::bounds;
 use pgr_core::ids::Gid;
-use pgr_core::limits::KEYS_EXACT_MAX;
 use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::locks::request::{Acquire, KEYS_MAX, Locks, WaitPolicy};
 use pgr_core::writeset::key::KEY_WRITES_ONLY;
@@ -312,7 +312,7 @@ fn note_value(value: Lock, rows: i32, lock_gid: Option<Gid>) -> Result<()> {
 fn claim_later(locks: &[Lock]) {
     with(|s| {
         let t = &mut s.transaction;
-        if t.claims.len() + locks.len() > KEYS_EXACT_MAX {
+        if bounds::KEYS_EXACT_MAX.is_exceeded_by(t.claims.len() + locks.len()) {
             t.cover = Cover::Broken;
         } else {
             t.claims.extend(locks);

@@ -3,8 +3,9 @@
 //! A record is its kind u8, its length u32 (little endian), and its content. Only a stream that
 //! ends with [`END`] is whole.
 
-use super::files::{found, list, name, sync};
+use super::files::{list, name, sync};
 use super::{DATA, HISTORY, SPARE_TABLESPACES, STAGED, TABLESPACES, WAL, folder, version_folders};
+use crate::datadir::missing::found;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};

@@ -1,19 +1,12 @@
 //! Operations on files that can be repeated after a crash.
 
+use crate::datadir::missing::found;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// Called before each change, so that a test can interrupt the work there.
 pub type BeforeChange<'a> = &'a mut dyn FnMut() -> io::Result<()>;
-
-/// Turns a missing file into `None`.
-pub fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}
 
 /// The last part of a path; empty if it is not UTF-8.
 pub fn name(path: &Path) -> &str {

@@ -34,7 +34,7 @@ pub(super) const RETRY_TICKS: usize = 5;
 /// Maximum size of the entries in one Raft message.
 const APPEND_BYTES_MAX: u64 = FRAME_PART_BYTES as u64;
 /// Maximum number of Raft messages in flight to one member.
-const APPENDS_MAX: usize = 2 * PIPELINE_ENTRIES_MAX as usize;
+const APPENDS_MAX: usize = 2 * PIPELINE_ENTRIES_MAX;
 /// Maximum size of the entries that are delivered together.
 const DELIVER_BYTES_MAX: u64 = 64 << 10;
 

@@ -1,11 +1,9 @@
 //! Messages on their way into the total order. Each member keeps its own until they are delivered.
 //! The leader keeps those of all members until they are proposed.
 
+use crate::bounds;
 use crate::gcs::{Backlog, Chunks};
 use crate::ids::{Incarnation, MemberId, MessageId};
-use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, IN_FLIGHT_MAX, OUTBOX_BYTES_MAX, PROPOSALS_BYTES_MAX,
-};
 use std::collections::{BTreeMap, VecDeque};
 
 /// This member's messages that are not delivered yet, by number.
@@ -31,11 +29,18 @@ impl Default for Outbox {
     }
 }
 
+/// Whether a batch of so many messages must leave out the next, with which it would have `bytes`.
+fn is_full(messages: usize, bytes: usize) -> bool {
+    bounds::BATCH_MESSAGES_MAX.is_reached_by(messages)
+        || messages > 0 && bounds::BATCH_BYTES_MAX.is_exceeded_by(bytes)
+}
+
 impl Outbox {
     /// Whether one more message of this size fits.
     pub fn has_room(&self, bytes: usize) -> bool {
-        self.items.len() < IN_FLIGHT_MAX
-            && (self.items.is_empty() || self.bytes + bytes <= OUTBOX_BYTES_MAX)
+        !bounds::IN_FLIGHT_MAX.is_reached_by(self.items.len())
+            && (self.items.is_empty()
+                || !bounds::OUTBOX_BYTES_MAX.is_exceeded_by(self.bytes + bytes))
     }
 
     /// Adds a message and returns its number.
@@ -82,9 +87,9 @@ impl Outbox {
         let skip = usize::try_from(first - self.first).expect("fits memory");
         let mut batch = Vec::new();
         let mut bytes = 0;
-        for p in self.items.iter().skip(skip).take(BATCH_MESSAGES_MAX) {
+        for p in self.items.iter().skip(skip) {
             bytes += p.len();
-            if !batch.is_empty() && bytes > BATCH_BYTES_MAX {
+            if is_full(batch.len(), bytes) {
                 break;
             }
             batch.push(p.clone());
@@ -141,7 +146,9 @@ impl Proposals {
         if id.number > expected {
             return Offered::Gap(expected);
         }
-        if !self.queue.is_empty() && self.bytes + payload.len() > PROPOSALS_BYTES_MAX {
+        if !self.queue.is_empty()
+            && bounds::PROPOSALS_BYTES_MAX.is_exceeded_by(self.bytes + payload.len())
+        {
             return Offered::Full;
         }
         self.last.insert(id.member, (id.incarnation, id.number));
@@ -184,8 +191,7 @@ impl Proposals {
         let mut bytes = 0;
         while let Some((_, payload)) = self.queue.front() {
             bytes += payload.len();
-            let full = batch.len() == BATCH_MESSAGES_MAX || bytes > BATCH_BYTES_MAX;
-            if full && !batch.is_empty() {
+            if is_full(batch.len(), bytes) {
                 break;
             }
             self.bytes -= payload.len();

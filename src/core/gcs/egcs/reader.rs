@@ -4,16 +4,11 @@ use super::disk::Disk;
 use super::log::{Checkpoint, Entry, Record};
 use super::recover::CheckpointMark;
 use super::segment::{self, HEADER_BYTES, Header, Salt, Scan};
+use crate::bounds;
 use crate::ids::{GroupId, MemberId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-
-/// Entries that are returned at once. The caller drops them at each append, and asks again.
-const RUN_ENTRIES_MAX: usize = 4096;
-/// Segments that stay in memory. Members that catch up at different places ask in turns, and each
-/// message to one of them would otherwise cost a whole segment.
-const KEPT_SEGMENTS_MAX: usize = 4;
 
 /// Where a scan has found a record.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +42,8 @@ impl KeptSegment {
     /// The entry with this index and term, and those that follow it without a gap.
     fn run(&self, low: u64, term: u64, high: u64) -> Option<Vec<Entry>> {
         self.entries.get(&low).filter(|e| e.term == term)?;
-        let wanted = self.entries.range(low..high).take(RUN_ENTRIES_MAX);
+        let count = bounds::READ_RUN_ENTRIES_MAX.cap((high - low) as usize);
+        let wanted = self.entries.range(low..high).take(count);
         let run = (wanted.zip(low..)).take_while(|((index, _), next)| *index == next);
         Some(run.map(|((_, entry), _)| entry.clone()).collect())
     }
@@ -131,7 +127,8 @@ impl<D: Disk> DiskReader<D> {
         let mut kept = self.kept.borrow_mut();
         kept.retain(|other| other.number != segment.number && !other.ends_just_before(low));
         kept.push_front(segment);
-        kept.truncate(KEPT_SEGMENTS_MAX);
+        let count = bounds::READ_SEGMENTS_KEPT.cap(kept.len());
+        kept.truncate(count);
     }
 }
 

@@ -7,20 +7,15 @@ use super::outbox::Offered;
 use super::recover::CheckpointMark;
 use super::store;
 use super::wire::{self, Change, Frame};
+use crate::bounds;
 use crate::gcs::{Event, Output};
 use crate::ids::{MemberId, MessageId};
-use crate::limits::{
-    LOG_CACHE_BYTES_MAX, LOG_CACHE_BYTES_MIN, PIPELINE_BYTES_MAX, PIPELINE_ENTRIES_MAX,
-};
 use bytes::Bytes;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType, Snapshot};
 use smallvec::SmallVec;
 
 /// Length of the context of [`Node::ask_position`].
 const POSITION_CONTEXT_BYTES: usize = 14;
-/// With so many outputs, further ones wait until these are handled. So a backlog is worked off
-/// within the processor's cache.
-const OUTPUTS_MAX: usize = 256;
 /// With so many bytes to deliver, further outputs wait until these are handled. The bytes may all
 /// be keys to certify.
 const OUTPUT_BYTES_MAX: usize = 4 << 20;
@@ -69,7 +64,8 @@ impl Node {
             Output::Event(Event::Deliver(delivery)) => delivery.payload.len(),
             _ => 0,
         };
-        self.out.len() < OUTPUTS_MAX && self.out.iter().map(bytes).sum::<usize>() < OUTPUT_BYTES_MAX
+        !bounds::ENGINE_OUTPUTS_MAX.is_reached_by(self.out.len())
+            && self.out.iter().map(bytes).sum::<usize>() < OUTPUT_BYTES_MAX
     }
 
     /// Keeps entries in memory only for followers that lack them.
@@ -86,8 +82,12 @@ impl Node {
         // After a pause, deliveries go on in the segment that was read last.
         let read = everywhere.min(log.applied);
         let store = self.raft.mut_store();
-        store.trim(everywhere, LOG_CACHE_BYTES_MIN);
-        store.trim(done, LOG_CACHE_BYTES_MAX);
+        for (index, bound) in [
+            (everywhere, bounds::LOG_CACHE_BYTES_MIN),
+            (done, bounds::LOG_CACHE_BYTES_MAX),
+        ] {
+            bound.note(store.trim(index, bound.get()));
+        }
         store.release_read(read);
     }
 
@@ -141,8 +141,8 @@ impl Node {
         let (raft, log) = (&self.raft.raft, &self.raft.raft.raft_log);
         let under_way = log.last_index() - log.committed;
         let follows = log.persisted == log.last_index()
-            && under_way < PIPELINE_ENTRIES_MAX
-            && raft.uncommitted_size() < PIPELINE_BYTES_MAX;
+            && !bounds::PIPELINE_ENTRIES_MAX.is_reached_by(under_way as usize)
+            && !bounds::PIPELINE_BYTES_MAX.is_reached_by(raft.uncommitted_size());
         (under_way == 0 || follows) && raft.lead_transferee.is_none()
     }
 

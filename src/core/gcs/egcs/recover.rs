@@ -5,8 +5,8 @@ use super::log::{Checkpoint, Entry, EntryKind, HardState, Record};
 use super::segment::{self, HEADER_BYTES, Header, Scan, SegmentEnd};
 use super::summary::{Part, Summary};
 use super::writer::{Contents, Position, SegmentStep, Writer};
+use crate::bounds;
 use crate::ids::{Gid, GroupId, MemberId};
-use crate::limits::LOG_CACHE_BYTES_MAX;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::fmt;
@@ -534,7 +534,8 @@ impl Fold {
         // Copied, so that the tail does not keep whole segments in memory.
         let data = Bytes::copy_from_slice(&e.data);
         self.out.tail.push_back(Entry { data, ..e.clone() });
-        while self.tail_bytes > LOG_CACHE_BYTES_MAX && self.out.tail.len() > 1 {
+        while bounds::LOG_CACHE_BYTES_MAX.is_exceeded_by(self.tail_bytes) && self.out.tail.len() > 1
+        {
             let gone = self.out.tail.pop_front().expect("more than one");
             self.tail_bytes -= gone.data.len();
         }

@@ -177,11 +177,13 @@ impl Store {
     }
 
     /// Removes delivered and durable entries up to `index` from memory while it has more than
-    /// `bytes`.
-    pub fn trim(&mut self, index: u64, bytes: usize) {
+    /// `bytes`. Returns whether it has removed any.
+    pub fn trim(&mut self, index: u64, bytes: usize) -> bool {
+        let before = self.cache.len();
         while self.cache_bytes > bytes && self.cache.front().is_some_and(|e| e.index <= index) {
             self.cache_bytes -= self.cache.pop_front().map_or(0, |e| entry_bytes(&e));
         }
+        self.cache.len() < before
     }
 
     /// Frees what was read from the segments, unless an entry after `index` is only there.

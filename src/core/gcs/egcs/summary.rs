@@ -6,6 +6,7 @@
 use super::disk::Disk;
 use super::log::{Checkpoint, Record};
 use super::segment::{self, HEADER_BYTES, Header, Scan, SegmentEnd};
+use crate::bounds;
 use crate::codec::{Codec, fields, variants};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -121,6 +122,13 @@ impl Summary {
     }
 }
 
+/// Whether the writer has begun a segment. The file may have been created ahead.
+fn is_begun(disk: &impl Disk, number: u64) -> bool {
+    let bytes = disk.read(&segment::file_name(number), 0, HEADER_BYTES);
+    let header = bytes.ok().and_then(|bytes| Header::decode(&bytes));
+    header.is_some_and(|header| header.segment == number)
+}
+
 /// Writes the missing summaries of all but the `newest` segments, and removes those whose segments
 /// are gone. It may run beside the log's writer.
 pub fn renew(disk: &impl Disk, newest: usize) -> io::Result<()> {
@@ -134,7 +142,12 @@ pub fn renew(disk: &impl Disk, newest: usize) -> io::Result<()> {
         }
     }
     let old = &segments[..segments.len().saturating_sub(newest)];
+    bounds::LOG_SEGMENTS_READ.note(!old.is_empty());
     for &number in old.iter().filter(|number| !summaries.contains(number)) {
+        // The writer completes a segment before it begins the next.
+        if !is_begun(disk, number + 1) {
+            continue;
+        }
         let summary = Summary::of(&disk.whole(&segment::file_name(number))?);
         // An empty file keeps a damaged segment from being read again and again.
         let mut bytes = summary.as_ref().map_or_else(Vec::new, Codec::encoded);

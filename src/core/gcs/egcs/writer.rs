@@ -3,8 +3,8 @@
 
 use super::log::{HardState, Record};
 use super::segment::{self, HEADER_BYTES, Salt};
+use crate::bounds;
 use crate::ids::{GroupId, MemberId};
-use crate::limits::LOG_SEGMENT_BYTES;
 use std::collections::VecDeque;
 
 /// An operation on a segment's file ([`segment::file_name`]). A step starts only when all earlier
@@ -104,7 +104,7 @@ impl Writer {
             segments: at.segments,
             first_index: at.first_index,
             size: at.size,
-            segment_bytes: LOG_SEGMENT_BYTES as u64,
+            segment_bytes: bounds::LOG_SEGMENT_BYTES.get() as u64,
             offset: at.offset,
             synced: at.offset,
             number: at.number,
@@ -114,7 +114,7 @@ impl Writer {
         }
     }
 
-    /// Sets the size of new segments, instead of [`LOG_SEGMENT_BYTES`].
+    /// Sets the size of new segments, instead of [`bounds::LOG_SEGMENT_BYTES`].
     pub fn set_segment_bytes(&mut self, bytes: u64) {
         self.segment_bytes = bytes;
     }
@@ -217,6 +217,7 @@ impl Writer {
                 segment: self.current(),
             });
         }
+        bounds::LOG_SEGMENT_BYTES.note(self.current() > 1);
         let segment = self.current() + 1;
         self.salt = Salt::new(self.group, self.member, segment);
         self.segments.push_back(Contents {

@@ -10,8 +10,8 @@
 //! - A home grants nothing in a new epoch until all members with a fencing token have reported.
 
 use super::Manager;
+use crate::bounds;
 use crate::ids::MemberId;
-use crate::limits::LOCK_HOMES_MAX;
 use crate::locks::directory::Order;
 use crate::locks::frame::Message;
 use crate::locks::key::{Owner, Space};
@@ -104,7 +104,7 @@ impl<S: Server> Manager<S> {
         homes.moved[0].clear();
         homes.counted.clear();
         (homes.fetches).retain(|_, fetch| fetch.keys.take().is_some());
-        let is_full = self.directory.homes.len() >= LOCK_HOMES_MAX;
+        let is_full = bounds::LOCK_HOMES_MAX.is_reached_by(self.directory.homes.len());
         homes.full = if is_full { homes.full + 1 } else { 0 };
         let uses = std::mem::take(&mut homes.uses);
         let own = (self.server).with_table(|table| table.take_uses(uses.keys().copied()));
@@ -176,7 +176,7 @@ impl<S: Server> Manager<S> {
 
     fn propose_move(&mut self, space: Space, member: MemberId) {
         let has_moved = self.homes.moved.iter().any(|moved| moved.contains(&space));
-        let has_room = self.directory.homes.len() < LOCK_HOMES_MAX
+        let has_room = self.directory.homes.len() < bounds::LOCK_HOMES_MAX.get()
             || self.directory.homes.contains_key(&space)
             || self.homes.full >= FULL_PERIODS;
         let may_move = space.is_relation() && !self.around.leaves_homes && !has_moved;

@@ -5,8 +5,9 @@
 //! request again. All requests that a loan has kept back are answered before the next loan is made.
 
 use super::Manager;
+use crate::bounds;
 use crate::ids::MemberId;
-use crate::limits::{FILTER_WORDS_MAX, LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};
+use crate::limits::FILTER_WORDS_MAX;
 use crate::locks::filter::{self, Filter};
 use crate::locks::frame::Message;
 use crate::locks::key::{Held, Key, Owner, Space};
@@ -195,7 +196,8 @@ impl<S: Server> Manager<S> {
     }
 
     fn may_lend(&self, space: Space) -> bool {
-        self.lending.lent.len() < LOANS_MAX && !self.lending.lent.contains_key(&space)
+        !bounds::LOANS_MAX.is_reached_by(self.lending.lent.len())
+            && !self.lending.lent.contains_key(&space)
     }
 
     fn lend_table(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
@@ -242,10 +244,13 @@ impl<S: Server> Manager<S> {
     }
 
     fn lend_with_list(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
-        let (room, mut listed) = (LISTED_KEYS_MAX - loan.listed.len(), Vec::new());
+        let (room, mut listed) = (
+            bounds::LISTED_KEYS_MAX.get() - loan.listed.len(),
+            Vec::new(),
+        );
         let note = |id| {
             listed.push(id);
-            listed.len() <= room
+            !bounds::LISTED_KEYS_MAX.note(listed.len() > room)
         };
         if self.begin_loan(borrower, space, loan, note) {
             listed.sort_unstable();
@@ -295,7 +300,9 @@ impl<S: Server> Manager<S> {
             return;
         };
         let values = self.server.with_table(|table| {
-            let values = table.stocks.draw(space, epoch, LOCKS_IN_SLICE as u32);
+            let values = table
+                .stocks
+                .draw(space, epoch, bounds::LOCKS_IN_SLICE.get() as u32);
             (values.count > 0).then(|| {
                 table.loans_mut().lend(space);
                 values

@@ -16,8 +16,9 @@
 //!   the directory.
 
 use super::{Manager, Output};
+use crate::bounds;
 use crate::ids::{Gid, MemberId};
-use crate::locks::ahead::{Ahead, Grant, PREFETCH_MAX, Values};
+use crate::locks::ahead::{Ahead, Grant, Values};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Key, Lock, Owner, Space};
 use crate::locks::request::{Answer, WaitPolicy};
@@ -284,7 +285,7 @@ impl<S: Server> Manager<S> {
         round: u32,
         mut request: Ahead,
     ) {
-        request.locks.truncate(PREFETCH_MAX);
+        request.locks.truncate(bounds::PREFETCH_MAX.get());
         self.prefetch.deferred.push(Asked {
             owner: Owner { member: from, slot },
             number,
@@ -369,7 +370,7 @@ impl<S: Server> Manager<S> {
                 "values are lent"
             );
             let epoch = self.directory.home(draw.sequence).epoch;
-            let count = draw.count.min(PREFETCH_MAX as u32);
+            let count = draw.count.min(bounds::PREFETCH_MAX.get() as u32);
             let values = (self.server).with_table(|t| t.stocks.draw(draw.sequence, epoch, count));
             self.homes.count_use(draw.sequence, owner, None);
             if let Some(key) = draw.key {

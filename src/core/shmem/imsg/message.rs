@@ -228,11 +228,6 @@ pub enum ToWorker {
         /// The transaction's ticket.
         ticket: u64,
     },
-    /// The transaction was not multicast, because too many others are in flight.
-    Busy {
-        /// The transaction's ticket.
-        ticket: u64,
-    },
     /// A fragment has its place in the order, or will never have one.
     Fragment {
         /// The transaction's ticket.
@@ -473,7 +468,6 @@ variants!(ToWorker {
     3 => Reserved { ticket, relation, member },
     4 => BelowFloor { ticket },
     5 => NotPrimary { ticket },
-    6 => Busy { ticket },
     7 => Fragment { ticket, kept },
     8 => FragmentsLost { ticket },
     9 => BarrierReached { ticket, gid },
@@ -681,7 +675,6 @@ mod tests {
             },
             ToWorker::BelowFloor { ticket },
             ToWorker::NotPrimary { ticket },
-            ToWorker::Busy { ticket },
             ToWorker::Done,
             ToWorker::Failed,
             ToWorker::BarrierReached { ticket, gid },

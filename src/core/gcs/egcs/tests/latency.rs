@@ -82,9 +82,9 @@ fn entries_wait_for_the_disk_and_not_for_answers() {
         send(&mut c, leader);
         c.flush(leader);
     }
-    assert_eq!(last(&c), first + PIPELINE_ENTRIES_MAX);
+    assert_eq!(last(&c), first + PIPELINE_ENTRIES_MAX as u64);
     c.settle();
-    assert!(c.level() && c.acknowledged == 5 + 2 * PIPELINE_ENTRIES_MAX);
+    assert!(c.level() && c.acknowledged == 5 + 2 * PIPELINE_ENTRIES_MAX as u64);
 }
 
 #[test]

@@ -550,6 +550,20 @@ fn impossible_numbers_under_a_right_checksum_are_damage() {
 }
 
 #[test]
+fn a_segment_that_still_grows_gets_no_summary() {
+    let mut log = Log::new();
+    log.writer.set_segment_bytes(4096);
+    for index in 2..200 {
+        log.append(&[entry(index, 2, 100)]);
+        summary::renew(&log.disk, 0).unwrap();
+    }
+    let names = log.disk.list().unwrap();
+    assert!(names.iter().any(|name| name.ends_with(".summary")));
+    let (recovered, _) = recover::recover(&log.disk, GROUP, ME).unwrap();
+    assert_eq!(recovered.last_index, 199);
+}
+
+#[test]
 fn summaries_give_what_their_segments_would() {
     let mut log = Log::new();
     log.writer.set_segment_bytes(4096);
