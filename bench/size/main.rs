@@ -96,6 +96,9 @@ fn main() {
         let line = watch::phase(group, &load, name, job);
         print!("{line}");
         report += &line;
+        if load.has_failed() {
+            break;
+        }
     }
     let failures = load.stop();
     must(std::fs::write(settings::results().join("size.txt"), report));
