@@ -1,5 +1,6 @@
 //! Decides when a session asks for loans, and of what (`src/core/locks/loan.rs`).
 
+use crate::bounds;
 use crate::ids::FIRST_NORMAL_OID;
 use crate::locks::key::Space;
 use std::collections::BTreeSet;
@@ -21,6 +22,10 @@ const VAIN_TRIPS_MAX: u32 = 24;
 const REPEATED_USES: u32 = 8;
 /// A session names at most so many before one round trip, because its queue of messages is short.
 const NAMED_MAX: usize = 6;
+/// A session that wants as many spaces as a home can lend begins anew after so many round trips for
+/// further ones. A job over all tables has left the first ones behind by then, and a batch that
+/// alternates between many partitions still saves nearly all that loans can save.
+const UNWANTED_TRIPS_MAX: u32 = 1024;
 
 /// A table, or a sequence if the flag is set.
 pub type Lendable = (Space, bool);
@@ -33,8 +38,11 @@ struct Demand {
     uses: u32,
     /// The first tables and sequences of those round trips and uses, in their order.
     needed: Vec<Lendable>,
-    /// All that the session wants if it borrows.
+    /// All that the session wants if it borrows. Each of its round trips carries them to their
+    /// homes, so they are no more than a home can lend.
     wanted: BTreeSet<Lendable>,
+    /// How often a round trip was for one that had no room among them.
+    unwanted_trips: u32,
     /// Those of them that the lock manager does not know of yet.
     untold: Vec<Lendable>,
     is_borrowing: bool,
@@ -49,6 +57,7 @@ impl Demand {
         uses: 0,
         needed: Vec::new(),
         wanted: BTreeSet::new(),
+        unwanted_trips: 0,
         untold: Vec::new(),
         is_borrowing: false,
         spans_requests: false,
@@ -61,7 +70,13 @@ impl Demand {
     }
 
     fn want(&mut self, one: Lendable) {
-        if self.wanted.insert(one) {
+        if self.wanted.contains(&one) {
+            return;
+        }
+        if bounds::LOANS_MAX.is_reached_by(self.wanted.len()) {
+            self.unwanted_trips = self.unwanted_trips.saturating_add(1);
+        } else {
+            self.wanted.insert(one);
             self.untold.push(one);
         }
     }
@@ -143,6 +158,12 @@ impl LoanPolicy {
     #[must_use]
     pub fn is_borrowing(&self) -> bool {
         self.demand.is_borrowing
+    }
+
+    /// Whether the session should give back its loans, to make room for what it needs now.
+    #[must_use]
+    pub fn has_moved_on(&self) -> bool {
+        self.demand.unwanted_trips >= UNWANTED_TRIPS_MAX
     }
 
     /// Notes the end of a client's request. Returns whether the loans stay for the next one.
@@ -275,6 +296,24 @@ mod tests {
         let mut trip = || loan_policy.before_trip(8, all.iter().copied());
         assert_eq!([trip(), trip()], [[], []]);
         assert_eq!((trip(), trip()), (all[2..].to_vec(), all[..2].to_vec()));
+    }
+
+    #[test]
+    fn a_job_over_all_tables_wants_no_more_than_a_home_lends_and_then_moves_on() {
+        let mut policy = LoanPolicy::NEW;
+        let mut tables = (20_000..).map(|oid| (Space(oid, 0), false));
+        let mut named = 0;
+        while !policy.has_moved_on() {
+            named += policy.before_trip(1, tables.next().into_iter()).len();
+            assert!(named <= crate::limits::LOANS_MAX);
+        }
+        assert_eq!(named, crate::limits::LOANS_MAX);
+        policy.end_borrowing();
+        assert!(!policy.has_moved_on());
+        let next = tables.next().expect("a further table");
+        assert_eq!(policy.before_trip(1, [next].into_iter()), []);
+        assert_eq!(policy.before_trip(1, [next].into_iter()), []);
+        assert_eq!(policy.before_trip(1, [next].into_iter()), [next]);
     }
 
     #[test]

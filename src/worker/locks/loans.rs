@@ -56,6 +56,9 @@ fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
         return;
     }
     group_locks::set_counts_trips(true);
+    if with(|s| s.loan_policy.has_moved_on()) {
+        give_back();
+    }
     for (space, is_sequence) in with(|s| s.loan_policy.before_trip(keys, spaces)) {
         // If the queue is full, the session goes on without that loan.
         send(0, Question::Borrow { space, is_sequence });
