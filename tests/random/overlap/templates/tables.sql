@@ -36,8 +36,7 @@ setup: CREATE TABLE coded (k code PRIMARY KEY, v int)
 setup: INSERT INTO coded VALUES (ROW(1), 1)
 6* UPDATE coded SET v = v + 1 WHERE (k).nr = 1 RETURNING v
 INSERT INTO coded (k.nr) VALUES ({1..2})
-3* ALTER TYPE code ADD ATTRIBUTE a{1..3} {int|text|money}
-ALTER TYPE code DROP ATTRIBUTE IF EXISTS a{1..3}
+ALTER TYPE code {ADD ATTRIBUTE a{1..3} {int|text|money}|DROP ATTRIBUTE IF EXISTS a{1..3}}
 
 setup: CREATE TABLE t (id int PRIMARY KEY, v int) PARTITION BY RANGE (id)
 setup: CREATE TABLE low PARTITION OF t FOR VALUES FROM (1) TO (3)
