@@ -39,8 +39,8 @@ impl Jobs<'_> {
         self.group.dir.join("dump").display().to_string()
     }
 
-    /// The function of the index sleeps, so that the build takes as long as one of a table that is a
-    /// hundred times larger: 12 of 45 minutes.
+    /// The function of the index sleeps, so that the build takes as long as one of a table that is
+    /// a hundred times larger: 12 of 45 minutes.
     pub fn index(&self) -> String {
         let naps = self.lifetime.as_secs() * 12 / 45;
         let every = (self.size.history_rows() / naps).max(1);
