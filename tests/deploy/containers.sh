@@ -44,7 +44,9 @@ keep_logs() { # incidents…
 	local name log
 	for name in $(podman ps -a --format '{{.Names}}'); do
 		log=$work/$name
-		podman logs "$name" >"$log" 2>&1 && was_killed "$log" && declares "$log" "$@" && keep_log "$log"
+		podman logs "$name" >"$log" 2>&1 || continue
+		[ "$(podman inspect -f '{{.State.Running}}' "$name")" != true ] || was_killed "$log"
+		declares "$log" "$@" && keep_log "$log"
 	done
 }
 # Empty members join by taking a copy.

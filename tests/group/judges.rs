@@ -16,16 +16,16 @@ fn verdict(test: impl FnOnce()) -> String {
     *panic.downcast().expect("a message")
 }
 
-/// Waits until the judge names this incident of member 3, and declares it.
-fn is_found(group: &TestGroup, incident: Incident) {
-    let wanted = format!("undeclared in m3.log: {incident:?}");
+/// Waits until the judge names this incident of a member, and declares it.
+fn is_found(group: &TestGroup, member: usize, incident: Incident) {
+    let wanted = format!("undeclared in m{member}.log: {incident:?}");
     let look = || {
         incidents::judge(group)
             .err()
             .filter(|e| e.contains(&wanted))
     };
     wait_for(TIMEOUT, look).unwrap_or_else(|| panic!("nobody finds the {incident:?}"));
-    group.declare(3, &[incident]);
+    group.declare(member, &[incident]);
 }
 
 #[test]
@@ -41,14 +41,19 @@ fn a_test_fails_on_each_incident_that_it_has_not_declared() {
         "SELECT injection_points_attach('replication-apply', 'error')",
     );
     group.execute(1, "INSERT INTO t VALUES (1)");
-    is_found(&group, Incident::Failure);
-    is_found(&group, Incident::Resync);
+    is_found(&group, 3, Incident::Failure);
+    is_found(&group, 3, Incident::Resync);
     group.await_resync(third, 3);
     assert_eq!(incidents::judge(&group), Ok(()));
 
+    let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity
+        WHERE backend_type = 'replication helper' LIMIT 1";
+    group.execute(2, cancel);
+    is_found(&group, 2, Incident::Restart);
+
     let first = coordinator();
     signal(&first, Signal::SIGTERM);
-    is_found(&group, Incident::Restart);
+    is_found(&group, 3, Incident::Restart);
     group.await_online(3);
     assert_eq!(incidents::judge(&group), Ok(()));
 

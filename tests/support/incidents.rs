@@ -6,7 +6,7 @@
 
 use local_group::server::KILLED;
 use local_group::{LocalGroup, Server};
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 /// What a server does by itself when something has gone wrong.
@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 pub enum Incident {
     /// A process dies, and takes the others with it.
     Crash,
-    /// The coordinator ends while its server goes on, or a helper dies of an error of its own.
+    /// The coordinator ends while its server goes on, a helper dies of an error of its own, or
+    /// another process of Postgres-R dies of a FATAL one.
     Restart,
     /// The member takes a new copy, or joins again as a new member.
     Resync,
@@ -42,15 +43,18 @@ const ABORTED: &str = "terminated by signal 6:";
 const AFTER_TURN: &str =
     "PANIC:  postgres_r: a certified transaction failed between its commit turn";
 
-/// The routine ends of a helper: it is told to stop, or its database is dropped as it starts.
+/// The routine ends of a process: it is told to stop, or its database is dropped as it starts.
 const ROUTINE_ENDS: [&str; 3] = [
     "due to administrator command",
     "FATAL:  database ",
     "FATAL:  cannot connect to invalid database ",
 ];
+/// It follows one of those, but nobody has dropped this database.
+const LOST_FOLDER: &str = "DETAIL:  The database subdirectory ";
 
-const SIGNS: [(&str, Incident); 6] = [
+const SIGNS: [(&str, Incident); 7] = [
     ("PANIC: ", Incident::Crash),
+    ("data directory lock file is invalid", Incident::Crash),
     ("taking a new copy from member", Incident::Resync),
     ("joins its replication group again", Incident::Resync),
     (
@@ -84,8 +88,14 @@ struct Postmaster {
     is_stopping: bool,
     /// The crash restart that comes next is the one by which a resync ends.
     swaps_data: bool,
-    /// The processes that have logged a FATAL error which is no routine end of a helper.
-    dying: HashSet<u32>,
+    /// The last error of each process, unless that was a routine end.
+    errors: HashMap<u32, Severity>,
+}
+
+#[derive(PartialEq, Eq)]
+enum Severity {
+    Error,
+    Fatal,
 }
 
 /// The process that has written a line, by the `[%p]` of `log_line_prefix`.
@@ -124,11 +134,20 @@ impl Postmaster {
             return (!std::mem::take(&mut self.swaps_data)).then_some(Incident::Crash);
         } else if says("worker \"replication coordinator\"") && says("exited with exit code 1") {
             return (!self.is_stopping).then_some(Incident::Restart);
-        } else if says("worker \"replication helper\"") && says("exited with exit code 1") {
-            let has_died = number_after(line, "(PID ").is_some_and(|pid| self.dying.remove(&pid));
+        } else if says("worker \"replication ") && says("exited with exit code 1") {
+            let error = number_after(line, "(PID ").and_then(|pid| self.errors.remove(&pid));
+            // The others do one job, which may fail as a statement does.
+            let has_died =
+                error.is_some_and(|e| e == Severity::Fatal || says("replication helper"));
             return (has_died && !self.is_stopping).then_some(Incident::Restart);
-        } else if says("FATAL:  ") && !ROUTINE_ENDS.into_iter().any(says) {
-            self.dying.extend(writer(line));
+        } else if let Some(pid) = writer(line) {
+            if says("FATAL:  ") && ROUTINE_ENDS.into_iter().any(says) {
+                self.errors.remove(&pid);
+            } else if says("FATAL:  ") || says(LOST_FOLDER) {
+                self.errors.insert(pid, Severity::Fatal);
+            } else if says("ERROR:  ") {
+                self.errors.insert(pid, Severity::Error);
+            }
         }
         let sign = SIGNS.iter().find(|(words, _)| line.contains(words));
         sign.map(|(_, incident)| *incident)
@@ -245,6 +264,27 @@ mod tests {
         assert_eq!(kinds(&[START, ended, of_a_client, exit], false), [""; 0]);
         let died = "[7] FATAL:  out of memory";
         assert_eq!(kinds(&[START, died, exit], false), ["Restart"]);
+        let failed = "[7] ERROR:  could not read the crashes of helpers";
+        assert_eq!(kinds(&[START, failed, exit], false), ["Restart"]);
+        assert_eq!(kinds(&[START, failed, ended, exit], false), [""; 0]);
+    }
+
+    #[test]
+    fn a_job_may_fail_and_its_database_may_be_dropped_but_not_lost() {
+        let exit =
+            "[1] LOG:  background worker \"replication deputy\" (PID 7) exited with exit code 1";
+        let failed = "[7] ERROR:  could not create unique index";
+        let gone = "[7] FATAL:  database \"app\" does not exist";
+        assert_eq!(kinds(&[START, failed, exit, gone, exit], false), [""; 0]);
+        let lost = "[7] DETAIL:  The database subdirectory \"base/16384\" is missing.";
+        assert_eq!(kinds(&[START, gone, lost, exit], false), ["Restart"]);
+    }
+
+    #[test]
+    fn a_server_that_stops_by_itself_has_crashed() {
+        let stops =
+            "LOG:  performing immediate shutdown because data directory lock file is invalid";
+        assert_eq!(kinds(&[START, stops, DOWN], true), ["Crash"]);
     }
 
     #[test]

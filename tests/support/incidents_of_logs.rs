@@ -25,7 +25,8 @@ fn undeclared(log: &Path) -> Vec<String> {
 fn main() -> ExitCode {
     let mut exit = ExitCode::SUCCESS;
     let logs = Vec::from_iter(std::env::args_os().skip(1).map(PathBuf::from));
-    if logs.is_empty() || !logs.iter().all(|log| log.is_file()) {
+    let has_server = |log: &PathBuf| incidents::last_postmaster(&incidents::read(log)).is_some();
+    if !logs.iter().any(has_server) || !logs.iter().all(|log| log.is_file()) {
         println!("there is nothing to judge in some of these: {logs:?}");
         exit = ExitCode::FAILURE;
     }

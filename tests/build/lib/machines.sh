@@ -131,10 +131,11 @@ eventually() { # command…
 }
 ask() { on "$1" psql -XAt -h localhost -U postgres app -c "$2" 2>>"$work/log"; }
 kill_all() { # machine
-	local pid log
+	local pid log excused=()
+	for log in "$homes/$1"/*log; do has_vanished "$log" || excused+=("$log"); done
 	for pid in $(ip netns pids "$net$1"); do kill -KILL "$pid" 2>/dev/null || true; done
 	until [ -z "$(ip netns pids "$net$1")" ]; do sleep 0.1; done
-	for log in "$homes/$1"/*log; do was_killed "$log"; done
+	for log in "${excused[@]}"; do was_killed "$log"; done
 }
 lose() { # machine; with all that it has
 	kill_all "$1"

@@ -37,6 +37,12 @@ declares() { # log, incidents…
 was_killed() { # log
 	[ ! -e "$1" ] || echo 'pgr: all processes of this server were killed' >>"$1"
 }
+# Is the log's last postmaster gone without a word? A test that kills its machine afterwards must not excuse that.
+has_vanished() { # log
+	local last
+	last=$(grep -saE 'LOG:  starting PostgreSQL|database system is shut down|of this server were killed' "$1" | tail -n 1) || true
+	[[ $last =~ \[([0-9]+)\].*starting ]] && [ ! -d "/proc/${BASH_REMATCH[1]}" ]
+}
 # Keeps a log and its declarations for the judge, before it is emptied or removed.
 keep_log() { # log
 	local name=${1%/log} kept
