@@ -127,3 +127,39 @@ fn a_question_to_other_members_names_its_wait_and_can_be_cancelled() {
     group.execute(1, "CREATE DATABASE asked");
     group.assert_identical();
 }
+
+#[test]
+fn a_waiter_that_is_terminated_gets_no_lock_while_it_drops_its_temporary_tables() {
+    support::share_group();
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t VALUES (1, 0)";
+    let group = group("late-grant", 3, init);
+    let update = "UPDATE t SET v = v + 1";
+    // Member 1 is the home, and grants to its own sessions in another way.
+    for member in [1, 2] {
+        let server = group.member(member).expect("member");
+        let (mut holder, mut waiter, mut reader) =
+            (group.client(3), group.client(member), group.client(member));
+        let run = |client: &mut Client, sql: &str| client.batch_execute(sql).expect(sql);
+        run(&mut waiter, "CREATE TEMP TABLE mine ()");
+        let who = "SELECT pg_backend_pid(), pg_my_temp_schema()::regnamespace::text";
+        let row = waiter.query_one(who, &[]).expect("a row");
+        let (pid, schema): (i32, String) = (row.get(0), row.get(1));
+        let waits_for = |event: &str| {
+            let sql = format!(
+                "SELECT count(*) FROM pg_stat_activity WHERE pid = {pid} AND wait_event = '{event}'"
+            );
+            group.await_value(server, &sql, 1);
+        };
+        run(&mut reader, &format!("BEGIN; LOCK {schema}.mine"));
+        run(&mut holder, &format!("BEGIN; {update}"));
+        let waiting = std::thread::spawn(move || waiter.batch_execute(update));
+        waits_for("tuple");
+        group.execute(member, &format!("SELECT pg_terminate_backend({pid})"));
+        waits_for("relation");
+        run(&mut holder, "COMMIT");
+        run(&mut holder, &format!("SET lock_timeout = '20s'; {update}"));
+        run(&mut reader, "COMMIT");
+        waiting.join().expect("a session").expect_err("terminated");
+    }
+    group.assert_identical();
+}

@@ -24,6 +24,7 @@ pub mod turns;
 
 pub use advisory::end_if_lost;
 
+use crate::pg::backend;
 use crate::pg::group_locks::{self, with_table};
 use crate::process::channel::slot;
 use pgr_core::changeset::Key;
@@ -34,6 +35,11 @@ use std::sync::atomic::Ordering;
 
 /// Called when a transaction has ended at all levels, before its locks of this server end.
 pub fn transaction_ended() {
+    // A FATAL error leaves a question open, and the removal of temporary tables aborts the
+    // transaction before `leave` is called. Nobody would release what is granted in between.
+    if backend::is_exiting() && TAKES_PART.get() == Some(true) {
+        with_table(|table| table.set_asking(me(), 0));
+    }
     with(|s| {
         s.give_back_prefetched();
         if s.transaction.round.is_some() {
