@@ -107,7 +107,7 @@ fn main() {
     incidents::declare(must(group.member(THIRD)), &[Incident::Resync]);
     must(incidents::judge(group));
     let log = incidents::read(&must(group.member(THIRD)).log);
-    assert_eq!(log.matches("taking a new copy from member").count(), 1);
+    assert_eq!(log.matches("restarts with a new copy").count(), 1);
     let compared = must(verify::verify(group, PATIENCE));
     assert_eq!(compared.differences, [""; 0]);
     println!(
