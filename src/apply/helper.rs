@@ -8,7 +8,7 @@ use super::orphans::Sweeper;
 use super::set_aside::{self, Failed};
 use super::tables::Tables;
 use super::visible::{self, is_committed, wait_for};
-use super::{current, failover, read_ahead, rebuild, two_phase};
+use super::{current, failover, rebuild, shortcuts, two_phase};
 use crate::member::helpers::system_views;
 use crate::member::prepared;
 use crate::member::resync::inherited;
@@ -226,7 +226,7 @@ impl Helper {
             // Tables kept open from earlier transactions were not locked since, so an index may
             // have been replaced. Now everything is opened again, so the next failure has another
             // reason.
-            if read_ahead::takes_failure() || gave_way || kept {
+            if shortcuts::takes_failure() || gave_way || kept {
                 continue;
             }
             if !self.sets_aside(&request, &report)? {
@@ -317,7 +317,7 @@ impl Helper {
         latch::stop_point(c"replication-helper-committed");
         index_oids::committed();
         launchers::committed();
-        read_ahead::committed();
+        shortcuts::committed();
         applied(last)?;
         transaction::report_statistics(false).map(drop)
     }

@@ -9,6 +9,10 @@
 //! value. So the indexes take turns: each may meet some rows, and more in each round. The one that
 //! ends a run begins the next. So a run reads a small multiple of what the best index needs.
 //!
+//! Indexes with expressions or a predicate, and those of other kinds than B-tree and hash, are
+//! probed. A probe may miss a row. If a table has only such indexes, one scan of the table follows
+//! when all have missed, or when their turns would meet as many rows as the table has.
+//!
 //! Rows without a group id count as having one `xmin`. If no equal row has the `xmin` that the
 //! origin has sent, a second scan takes any equal row.
 
@@ -16,9 +20,11 @@ use super::applier::Applier;
 use super::current;
 use super::row_change::{Change, Run};
 use super::rows::{TRIES_MAX, missing, moved};
+use super::shortcuts;
 use super::tables::Table;
 use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{self, Outcome};
+use crate::pg::probe::{self, Probe};
 use crate::pg::relation::Tuple;
 use crate::pg::scan::TableScan;
 use crate::pg::shmem;
@@ -147,20 +153,34 @@ impl Applier<'_> {
         let table = self.tables.get(oid)?;
         let (handle, finders) = (table.handle, 1 + table.other_finders.len());
         let mut patience = table.patience.max(PATIENCE_MIN);
+        let only_probes = table.has_only_probes();
+        // Probes are worth their turns up to so many rows.
+        let worth = match table.finder {
+            Some(_) if only_probes => probe::estimate_rows(handle)?,
+            _ => 0,
+        };
         let mut changes: Vec<usize> = (0..run.changes.len()).collect();
+        // The turns in a row that have ended with rows to spare.
+        let mut misses = 0;
         for turn in 1.. {
-            let rows = match finders {
-                1 => usize::MAX,
+            let mut rows = match (finders, only_probes) {
+                (1, false) => usize::MAX,
                 _ => patience.saturating_mul(changes.len()),
             };
-            changes = heap::as_owner(handle, || self.do_parts(&run, &changes, rows))?;
+            if only_probes && (misses == finders || rows > worth) {
+                rows = usize::MAX;
+                heap::as_owner(handle, || self.do_part(&run, &[], changes, &mut rows))?;
+                break;
+            }
+            changes = heap::as_owner(handle, || self.do_parts(&run, &changes, &mut rows))?;
             if changes.is_empty() {
                 break;
             }
+            misses = if rows > 0 { misses + 1 } else { 0 };
             // The snapshot stays. If the next index leads to a row that was changed so far, the
             // heap refuses to change it again.
             self.tables.switch_finder(oid)?;
-            if turn % finders == 0 {
+            if turn % finders == 0 && misses < finders {
                 patience = patience.saturating_mul(4);
             }
         }
@@ -175,7 +195,7 @@ impl Applier<'_> {
         &mut self,
         run: &Run<'_>,
         changes: &[usize],
-        mut rows: usize,
+        rows: &mut usize,
     ) -> Result<Vec<usize>> {
         // Group the changes by their search values in the index, and keep their order within each
         // group.
@@ -187,9 +207,9 @@ impl Applier<'_> {
         }
         let mut undone = Vec::new();
         for (values, changes) in parts {
-            undone.extend(match rows {
+            undone.extend(match *rows {
                 0 => changes,
-                _ => self.do_part(run, &values, changes, &mut rows)?,
+                _ => self.do_part(run, &values, changes, rows)?,
             });
         }
         undone.sort_unstable();
@@ -198,7 +218,7 @@ impl Applier<'_> {
 
     /// Applies those changes of a run whose rows have these values in the index columns. Without
     /// values, the whole table is scanned. Each row that is met counts `rows` down. Returns the
-    /// changes that are left when it is 0.
+    /// changes that are left when it is 0, or that a probe has missed.
     fn do_part(
         &mut self,
         run: &Run<'_>,
@@ -213,8 +233,12 @@ impl Applier<'_> {
         let mut spans = Vec::new();
         let table = self.tables.get(oid)?;
         check(&table.attrs, first, &mut spans)?;
-        let aligned = buffer.form(oid, first.natts, first.bitmap, first.data, true);
-        let aligned = tuple::row(aligned).data;
+        let example = buffer.form(oid, first.natts, first.bitmap, first.data, true);
+        let aligned = tuple::row(example).data;
+        let probe = (table.finder.as_ref()).and_then(|f| f.probe.filter(|_| !values.is_empty()));
+        if probe.is_some() && !shortcuts::are_allowed() {
+            return Ok(changes);
+        }
         let datums: Vec<_> = if values.is_empty() {
             Vec::new()
         } else {
@@ -238,12 +262,14 @@ impl Applier<'_> {
             left.entry((mark, *xmin)).or_default().push_back(at);
         }
         for _ in 0..TRIES_MAX {
-            let moved = if datums.is_empty() {
+            let moved = if let Some(probe) = probe {
+                self.look_by_probe(run, (probe, example), &mut left, rows)?
+            } else if datums.is_empty() {
                 self.look_through_table(run, &mut left, rows)?
             } else {
                 self.look_through_index(run, &datums, &mut left, rows)?
             };
-            if left.is_empty() || *rows == 0 {
+            if left.is_empty() || *rows == 0 || probe.is_some() && !moved {
                 return Ok(left.into_values().flatten().collect());
             }
             if moved {
@@ -277,6 +303,27 @@ impl Applier<'_> {
         Ok(any_moved)
     }
 
+    /// Applies changes to rows that a probe for `example` finds. Returns whether a row has moved
+    /// meanwhile.
+    fn look_by_probe(
+        &mut self,
+        run: &Run<'_>,
+        (probe, example): (Probe, Tuple),
+        left: &mut Left,
+        rows: &mut usize,
+    ) -> Result<bool> {
+        let (slot, mut any_moved) = (self.tables.get(run.relation)?.found, false);
+        let mut scan = shortcuts::watch(probe.begin(example, self.snapshot))?;
+        while !left.is_empty() && *rows > 0 && shortcuts::watch(scan.next(slot))? {
+            *rows -= 1;
+            any_moved |= self.meet(run, left)? == Some(Outcome::Moved);
+        }
+        *rows = rows.saturating_sub(scan.entries);
+        heap::slot_clear(slot)?;
+        scan.end()?;
+        Ok(any_moved)
+    }
+
     /// Applies changes to rows that a scan of the whole table meets, beginning where a row was
     /// found last. Returns whether a row has moved meanwhile.
     fn look_through_table(
@@ -290,12 +337,11 @@ impl Applier<'_> {
         let mut scan = TableScan::begin(table.handle, self.snapshot, table.last_block)?;
         while !left.is_empty() && *rows > 0 && scan.next(slot)? {
             *rows -= 1;
-            let block = heap::slot_tid(slot).ip_blkid;
+            let block = heap::block_of(heap::slot_tid(slot));
             let outcome = self.meet(run, left)?;
             any_moved |= outcome == Some(Outcome::Moved);
             if outcome == Some(Outcome::Done) {
-                let table = self.tables.get(run.relation)?;
-                table.last_block = u32::from(block.bi_hi) << 16 | u32::from(block.bi_lo);
+                self.tables.get(run.relation)?.last_block = block;
             }
         }
         heap::slot_clear(slot)?;

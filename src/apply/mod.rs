@@ -24,6 +24,7 @@ pub mod rows;
 mod schema;
 mod sequences;
 mod set_aside;
+mod shortcuts;
 mod sorted_entries;
 mod stream_needs;
 pub mod streaming;

@@ -8,6 +8,7 @@
 use super::applier::Applier;
 use super::current::set_relation;
 use super::mailbox::{self, Request};
+use super::shortcuts;
 use crate::capture::relation::is_catalog;
 use crate::pg::guard::Result;
 use crate::pg::scan::{self, Pages};
@@ -36,19 +37,6 @@ thread_local! {
     static READS: Cell<(i64, u32)> = const { Cell::new((0, LOOKS_MAX)) };
     /// The last of the waiting changesets that was looked at.
     static LAST: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// Whether reading ahead has failed since the last commit, and whether the caller knows.
-    static FAILED: Cell<Option<bool>> = const { Cell::new(None) };
-}
-
-/// Whether an attempt has failed in reading ahead. The next one does without. So a damaged index,
-/// or an operator class that raises errors, is handled where its entries are made.
-pub(super) fn takes_failure() -> bool {
-    FAILED.replace(FAILED.get().map(|_| true)) == Some(false)
-}
-
-/// Called after a commit.
-pub(super) fn committed() {
-    FAILED.set(None);
 }
 
 fn is_worthwhile() -> bool {
@@ -59,7 +47,7 @@ fn is_worthwhile() -> bool {
         0
     };
     READS.set((now, looks));
-    looks < LOOKS_MAX && FAILED.get().is_none() && guc::prefetches() && guc::enable_btree_paths()
+    looks < LOOKS_MAX && shortcuts::are_allowed() && guc::prefetches() && guc::enable_btree_paths()
 }
 
 /// The OID of a table, and the digest of the origin's row layout unless that is known to be ours.
@@ -188,7 +176,7 @@ impl Applier<'_> {
         for stage in [Stage::Leaves, Stage::Rows, Stage::NewEntries] {
             for same in changes.chunk_by(|a, b| a.0 == b.0) {
                 let done = self.read_for_table(same[0].0, same.iter().map(|c| c.1), stage);
-                done.inspect_err(|_| FAILED.set(Some(false)))?;
+                shortcuts::watch(done)?;
             }
         }
         Ok(())

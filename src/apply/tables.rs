@@ -15,6 +15,7 @@ use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{self, Context, Slot, Snapshot};
 use crate::pg::index::{self, Computer, Info, RowValues};
 use crate::pg::owner::Owner;
+use crate::pg::probe::Probe;
 use crate::pg::relation::{self, Handle};
 use crate::pg::scan::{EqualityScan, Finger};
 use crate::pg::trigger::{self, Triggers};
@@ -63,10 +64,13 @@ impl Index {
 pub struct Finder {
     /// One of the table's open indexes.
     index: Handle,
-    /// Columns (from 0) that the search compares, in the order of the index.
+    /// Columns (from 0) that the search compares, in the order of the index. A probe has all that
+    /// its entries depend on.
     pub columns: Vec<u16>,
     /// Whether the index can find rows with nulls in these columns.
     pub nulls: bool,
+    /// How the index is searched, if a search by equality would not find every row.
+    pub probe: Option<Probe>,
     search: Option<EqualityScan>,
 }
 
@@ -148,6 +152,12 @@ impl Table {
         self.finder
             .as_ref()
             .is_some_and(|f| f.index == index.handle)
+    }
+
+    /// Whether rows that no index finds may still exist.
+    pub fn has_only_probes(&self) -> bool {
+        let mut finders = self.finder.iter().chain(&self.other_finders);
+        finders.all(|finder| finder.probe.is_some())
     }
 }
 
@@ -548,10 +558,18 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
             relation::close(index, 0)?;
             continue;
         }
+        let reads = reads(index, info, table.attrs.len())?;
         if Some(index_oid) == identity
             || identity.is_none() && digest.is_none() && finds_rows(index)
         {
             finders.push(finder(index));
+        } else if identity.is_none() && form.indisvalid {
+            finders.extend(Probe::new(handle, index)?.map(|probe| Finder {
+                columns: Vec::from_iter((0..).zip(&reads).filter(|c| *c.1).map(|c| c.0)),
+                nulls: true,
+                probe: Some(probe),
+                ..finder(index)
+            }));
         }
         if Some(index_oid) == identity {
             table.finger = Finger::new(handle, index)?;
@@ -568,7 +586,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
             info,
             is_btree,
             is_sorted,
-            reads: reads(index, info, table.attrs.len())?,
+            reads,
             unique: form.indisunique && is_enforced,
             immediate: form.indimmediate,
             computed: None,
@@ -579,7 +597,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
     // The first turn goes to the index that is likely to tell most rows apart.
     finders.sort_by_key(|finder| {
         let form = relation::index_form(finder.index);
-        Reverse((form.indisunique, form.indnkeyatts))
+        Reverse((finder.probe.is_none(), form.indisunique, form.indnkeyatts))
     });
     table.other_finders = finders.into();
     table.finder = table.other_finders.pop_front();
@@ -641,6 +659,7 @@ fn finder(index: Handle) -> Finder {
         index,
         columns: key_columns(index),
         nulls: relation::form(index).relam == sys::BTREE_AM_OID,
+        probe: None,
         search: None,
     }
 }

@@ -148,6 +148,5 @@ impl Applier<'_> {
 
 /// Position of a row as a number. It ascends as in the heap, and is never 0.
 fn place(tid: &sys::ItemPointerData) -> u64 {
-    let block = &tid.ip_blkid;
-    u64::from(block.bi_hi) << 32 | u64::from(block.bi_lo) << 16 | u64::from(tid.ip_posid)
+    u64::from(heap::block_of(*tid)) << 16 | u64::from(tid.ip_posid)
 }

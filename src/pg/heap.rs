@@ -195,6 +195,12 @@ pub fn slot_tid(slot: Slot) -> sys::ItemPointerData {
     unsafe { (*slot.0).tts_tid }
 }
 
+/// The page of a position.
+#[must_use]
+pub fn block_of(tid: sys::ItemPointerData) -> u32 {
+    u32::from(tid.ip_blkid.bi_hi) << 16 | u32::from(tid.ip_blkid.bi_lo)
+}
+
 /* ---------------- the heap ---------------- */
 
 /// Inserts a row. Its position is then in `t_self`.

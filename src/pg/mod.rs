@@ -33,6 +33,7 @@ pub mod names;
 pub mod notify;
 pub mod owner;
 pub mod plan_rows;
+pub mod probe;
 pub mod query;
 pub mod rebuild;
 pub mod references;

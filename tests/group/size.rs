@@ -2,6 +2,7 @@
 //! member knowing as much.
 
 mod age;
+mod keyless;
 mod log;
 mod pieces;
 mod sessions;
@@ -113,40 +114,6 @@ fn an_idle_helper_reports_the_rows_that_it_has_applied() {
     }
     let counted = "SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 't'";
     group.await_own(group.member(2).expect("member"), counted, 20);
-}
-
-#[test]
-fn a_row_without_a_key_is_found_by_an_index_that_tells_it_apart() {
-    // There are no statistics. `low` tells half of the rows apart, and `high` the other half.
-    let init = "CREATE TABLE t (kind int4, state int4, low int4, high int4, n int4) WITH (autovacuum_enabled = off);
-        CREATE INDEX ON t (kind, state); CREATE INDEX ON t USING hash (high); CREATE INDEX ON t (low);
-        INSERT INTO t SELECT g % 2, 0, least(g, 10000), CASE WHEN g >= 10000 THEN g END, 0 FROM generate_series(1, 20000) g";
-    let group = quiet_group("size-keyless", init);
-    let second = group.member(2).expect("member");
-    let counted =
-        |what: &str| format!("SELECT {what} FROM pg_stat_user_tables WHERE relname = 't'");
-    let mut client = group.client(1);
-    for i in 1..=10 {
-        for column in [format!("low = 9000 + {i}"), format!("high = 19000 + {i}")] {
-            let sql = format!("UPDATE t SET n = 1 WHERE {column}");
-            client.batch_execute(&sql).expect(&sql);
-        }
-    }
-    group.await_own(second, &counted("n_tup_upd"), 20);
-    let read = value(&group, 2, &counted("seq_tup_read + idx_tup_fetch"));
-    assert!(read < 1000, "{read} rows were read for 20 updates");
-    // Indexes take over in the middle of a run, among equal rows, and find rows of the same
-    // transaction. For the last rows all of them are poor.
-    for sql in [
-        "INSERT INTO t SELECT 0, 0, -g / 3, NULL, 0 FROM generate_series(1, 60) g; UPDATE t SET n = n + 1 WHERE low < 0;
-         UPDATE t SET state = 1 WHERE high % 100 = 0 OR low % 100 = 1; DELETE FROM t WHERE low < -10",
-        "INSERT INTO t SELECT 0, 0, 10000, NULL, g / 2 FROM generate_series(1, 400) g",
-        "UPDATE t SET n = n + 1 WHERE low = 10000 AND high IS NULL AND n % 50 < 2",
-        "DELETE FROM t WHERE ctid IN (SELECT min(ctid) FROM t WHERE high IS NULL AND n > 190 GROUP BY n)",
-    ] {
-        client.batch_execute(sql).expect(sql);
-    }
-    group.assert_identical();
 }
 
 #[test]

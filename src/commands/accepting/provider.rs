@@ -219,7 +219,7 @@ pub fn rows(relation: u32, after: u64) -> Result<sys::Datum> {
     let mut scan = TableScan::begin(rel, copy::active_snapshot(), first)?;
     while scan.next(slot)? {
         let tid = heap::slot_tid(slot);
-        let block = u64::from(tid.ip_blkid.bi_hi) << 16 | u64::from(tid.ip_blkid.bi_lo);
+        let block = u64::from(heap::block_of(tid));
         let at = block << 16 | u64::from(tid.ip_posid);
         // The scan goes on at the beginning of the table.
         if block < first.into() {

@@ -30,6 +30,8 @@
 typedef struct PgrComputer PgrComputer;
 typedef struct PgrFinger PgrFinger;
 typedef struct PgrHashScan PgrHashScan;
+typedef struct PgrProbe PgrProbe;
+typedef struct PgrProbeScan PgrProbeScan;
 typedef struct PgrRows PgrRows;
 typedef struct PgrTriggers PgrTriggers;
 
@@ -430,6 +432,15 @@ extern int	pgr_shim_index_insert(Relation index, Relation heap, IndexInfo *info,
 								  TupleTableSlot *slot, const PgrComputed *computed,
 								  IndexUniqueCheck check, bool unchanged, ErrorData **edata);
 extern int	pgr_shim_index_insert_done(Relation index, IndexInfo *info, ErrorData **edata);
+
+/* shim_probe.c */
+extern int	pgr_shim_probe_new(Relation heap, Relation index, PgrProbe **out, ErrorData **edata);
+extern int	pgr_shim_probe_begin(const PgrProbe *probe, HeapTuple row, Snapshot snapshot,
+								 int64 *entries, PgrProbeScan **out, ErrorData **edata);
+extern int	pgr_shim_probe_next(PgrProbeScan *scan, TupleTableSlot *slot, bool *found,
+								ErrorData **edata);
+extern int	pgr_shim_probe_end(PgrProbeScan *scan, ErrorData **edata);
+extern int	pgr_shim_estimate_rows(Relation rel, double *rows, ErrorData **edata);
 
 /* shim_large_object.c */
 extern int	pgr_shim_large_object(Relation rel, HeapTuple tuple, const char **owner,

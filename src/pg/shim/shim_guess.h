@@ -18,6 +18,7 @@ extern LockTupleMode pgr_update_lock_mode(EState *estate, ResultRelInfo *target)
 
 /* shim_plain_plan.c */
 extern Plan *pgr_plain_copy(PlanState *state, List *initplans, List **relations);
+extern bool pgr_make_plain(List **expressions);
 
 /* shim_timer.c */
 extern void pgr_set_guess_timer(void (*handler) (void), int milliseconds);

@@ -643,3 +643,17 @@ pgr_plain_copy(PlanState *state, List *initplans, List **relations)
 
 	return top.is_plain ? plan : NULL;
 }
+
+/*
+ * Replaces the expressions or the predicate of an index by a copy, if they are
+ * plain.  Otherwise replaces them by NIL, and returns false.
+ */
+bool
+pgr_make_plain(List **expressions)
+{
+	Scope		scope = {.is_plain = true};
+	Node	   *copy = copy_expression((Node *) *expressions, &scope);
+
+	*expressions = scope.is_plain ? (List *) copy : NIL;
+	return scope.is_plain;
+}
