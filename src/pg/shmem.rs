@@ -53,6 +53,8 @@ pub struct Server {
     /// 1 if the replicated database may lack views that wait for a release. That holds up no schema
     /// change either.
     pub lacks_newer_views: AtomicU32,
+    /// 1 while the process runs that creates them.
+    pub makes_views: AtomicU32,
     /// Collation libraries that the replicated database uses, a bit each; see `member::collations`.
     pub used_collations: AtomicU32,
     /// Those of which another member has another version. Written by the coordinator.

@@ -358,11 +358,15 @@ impl View {
 }
 
 /// Creates missing functions and views, and lets everybody read all of these views, in one
-/// transaction. Before that, other members get the OIDs of indexes, because an index there may have
-/// the OID of a new view.
+/// transaction. In data of the first release, other members get the OIDs of indexes before that,
+/// because an index there may have the OID of a new view.
 fn create(missing: &[(&View, bool)], release: Release) -> Result<()> {
     transaction::begin()?;
-    tell_index_oids()?;
+    let is_of_first_release = shmem::server().lacks_views.load(Ordering::SeqCst) == 1
+        || missing.iter().any(|(view, _)| view.since == Release::V0_1);
+    if is_of_first_release && further_database().is_none() {
+        tell_index_oids()?;
+    }
     add_functions(release)?;
     for (view, exists) in missing {
         if !exists {
@@ -473,6 +477,7 @@ fn is_due() -> bool {
         || server.lacks_initial_privileges.load(Ordering::SeqCst) == 1
         || server.lacks_newer_views.load(Ordering::SeqCst) == 1
             && oldest_release() == Release::CURRENT)
+        && server.makes_views.load(Ordering::SeqCst) == 0
         && shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1
         && shmem::group().all_run(Release::V0_2)
 }
@@ -481,22 +486,16 @@ fn oldest_release() -> Release {
     Release::of(shmem::group().features())
 }
 
-/// Main function of the process.
-pub fn main() -> Result<()> {
-    let Some(database) = databases::any() else {
-        return Ok(());
-    };
-    rebuild::connect(database)?;
-    scope::complete_upgrade();
-    let release = oldest_release();
+/// Creates what the database of this process lacks.
+fn complete(release: Release) -> Result<()> {
     loop {
         // Another member can have created them, even while this one tries.
         let missing = missing(release)?;
         if missing.is_empty() && !lacks_functions(release)? {
-            break;
+            return Ok(());
         }
         let Err(error) = create(&missing, release) else {
-            break;
+            return Ok(());
         };
         // Any other error is reported, and the coordinator starts this process again.
         if !error.sqlstate().starts_with("40") {
@@ -504,6 +503,53 @@ pub fn main() -> Result<()> {
         }
         transaction::abort()?;
     }
+}
+
+extern "C" fn ended(_code: c_int, _argument: sys::Datum) {
+    guard::boundary_nofail(|| shmem::server().makes_views.store(0, Ordering::SeqCst));
+}
+
+/// Has a process complete each database but `first`. They go before that one, because only its
+/// views tell a new leader whether the work is done.
+fn complete_others(first: u32) -> Result<()> {
+    let is_due = |oid: &u32| *oid != first && databases::is_usable(databases::number(*oid));
+    for database in databases::all().into_iter().filter(is_due) {
+        if !Background::ViewMaker.run(database)? {
+            let message = format!(
+                "no background worker is free to create the views of the database with OID {database}"
+            );
+            elog::log(sys::WARNING, &message);
+        }
+    }
+    Ok(())
+}
+
+/// The database for which [`complete_others`] has started this process.
+fn further_database() -> Option<u32> {
+    Some(pg::databases::of_worker()).filter(|oid| *oid != 0)
+}
+
+/// Main function of the process.
+pub fn main() -> Result<()> {
+    let further = further_database();
+    let Some(database) = further.or_else(databases::any) else {
+        return Ok(());
+    };
+    rebuild::connect(database)?;
+    scope::complete_upgrade();
+    let (release, server) = (oldest_release(), shmem::server());
+    if further.is_some() {
+        return complete(release);
+    }
+    if server.makes_views.swap(1, Ordering::SeqCst) == 1 {
+        return Ok(());
+    }
+    transaction::before_exit(ended)?;
+    // A group that still lacks the first views has only one database.
+    if release == Release::CURRENT && server.lacks_views.load(Ordering::SeqCst) == 0 {
+        complete_others(database)?;
+    }
+    complete(release)?;
     settled();
     if release == Release::CURRENT {
         shmem::server().lacks_newer_views.store(0, Ordering::SeqCst);
