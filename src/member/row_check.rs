@@ -17,6 +17,7 @@
 mod checker;
 mod digest;
 mod messages;
+mod pages;
 mod pass;
 mod stored;
 

@@ -1,4 +1,4 @@
-//! Snapshots that a transaction exports.
+//! Snapshots that a transaction exports or remembers.
 
 use super::guard::{self, Result};
 use super::heap::Snapshot;
@@ -7,6 +7,7 @@ use super::xact_log::leader_slot;
 use super::{shmem, sys, transaction};
 use pgr_core::limits::EXPORTS_MAX;
 use pgr_core::shmem::exports::SourceTransaction;
+use std::collections::BTreeSet;
 use std::ffi::{CStr, c_char};
 use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,6 +21,37 @@ pub fn take() -> Result<Snapshot> {
         sys::pgr_shim_take_snapshot(out, e)
     })
     .map(Snapshot)
+}
+
+/// Which transactions a snapshot has not shown. It does not hold back VACUUM, and misses the
+/// subtransactions that the snapshot had no room for.
+pub struct Horizon {
+    xmax: u32,
+    running: BTreeSet<u32>,
+}
+
+impl Horizon {
+    /// That of a live MVCC snapshot.
+    #[must_use]
+    pub fn of(snapshot: Snapshot) -> Horizon {
+        // SAFETY: a live snapshot.
+        let snapshot = unsafe { &*snapshot.0 };
+        // SAFETY: each of its arrays has so many elements.
+        let xids =
+            |array: *mut u32, count: usize| (0..count).map(move |i| unsafe { *array.add(i) });
+        let subtransactions = xids(snapshot.subxip, snapshot.subxcnt as usize);
+        let running = xids(snapshot.xip, snapshot.xcnt as usize).chain(subtransactions);
+        Horizon {
+            xmax: snapshot.xmax,
+            running: running.collect(),
+        }
+    }
+
+    /// Whether the XID of a row that is not frozen had not committed yet.
+    #[must_use]
+    pub fn hides(&self, xid: u32) -> bool {
+        xid.wrapping_sub(self.xmax).cast_signed() >= 0 || self.running.contains(&xid)
+    }
 }
 
 /// The current transaction, as importers see it.

@@ -55,6 +55,9 @@ impl Content {
         match self {
             Content::Begin => "begin".into(),
             Content::Ask { relation } => format!("ask {relation}"),
+            Content::AskPiece(piece) if piece.is_by_pages => {
+                format!("pages {} {}", piece.groups, piece.relation)
+            }
             Content::AskPiece(piece) => {
                 let after = String::from_utf8_lossy(&piece.after);
                 let members = piece.members.iter().map(|member| format!(" {}", member.0));
@@ -88,6 +91,10 @@ impl Content {
             ["ask", relation] => Some(Content::Ask {
                 relation: Oid(relation.parse().ok()?),
             }),
+            ["pages", groups, relation] => Some(Content::AskPiece(Piece::by_pages(
+                groups.parse().ok()?,
+                relation.parse().ok()?,
+            ))),
             // The key becomes a part of a query.
             [
                 "piece",
@@ -108,6 +115,7 @@ impl Content {
                         .collect::<Option<_>>()?,
                     page: page.parse().ok()?,
                     rows_per_page: rows_per_page.parse().ok()?,
+                    is_by_pages: false,
                 }))
             }
             ["end"] => Some(Content::End),
@@ -198,7 +206,7 @@ mod tests {
             [0, 800, 10_000].map(|ms| next(ms).rows),
             [20_000, 12_500, 1000]
         );
-        for content in [next(0), first.clone()].map(Content::AskPiece) {
+        for content in [next(0), first.clone(), Piece::by_pages(3, 16384)].map(Content::AskPiece) {
             assert_eq!(Content::decode(content.encode().as_bytes()), Some(content));
         }
         assert_eq!(Content::decode(b"piece 3 16384 5 0 1 7b'"), None);

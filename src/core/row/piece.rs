@@ -7,6 +7,13 @@ use std::time::Duration;
 /// A piece should take about so long, because its snapshot keeps VACUUM from removing rows.
 const PIECE_TIME: Duration = Duration::from_secs(1);
 
+/// How many rows or pages to read next, if `count` of them `took` so long.
+#[must_use]
+pub fn resized(count: u32, took: Duration) -> u32 {
+    let factor = PIECE_TIME.div_duration_f64(took).min(2.0);
+    ((f64::from(count) * factor) as u32).max(1)
+}
+
 /// Some rows of a table, in the order of its primary key. That order misses rows which the key's
 /// index lacks, so each member also looks for such rows in some of its own pages.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -26,6 +33,9 @@ pub struct Piece {
     pub page: u32,
     /// One page is looked at for so many rows.
     pub rows_per_page: u32,
+    /// Whether all rows are read in the order of their pages, with many snapshots. Then the digests
+    /// of equal tables may differ.
+    pub is_by_pages: bool,
 }
 
 crate::codec::fields!(Piece {
@@ -35,7 +45,8 @@ crate::codec::fields!(Piece {
     after,
     members,
     page,
-    rows_per_page
+    rows_per_page,
+    is_by_pages
 });
 
 impl Piece {
@@ -46,6 +57,15 @@ impl Piece {
             groups,
             relation,
             ..Piece::default()
+        }
+    }
+
+    /// All rows of a large table that has no key for pieces.
+    #[must_use]
+    pub fn by_pages(groups: u32, relation: u32) -> Piece {
+        Piece {
+            is_by_pages: true,
+            ..Piece::whole(groups, relation)
         }
     }
 
@@ -63,11 +83,10 @@ impl Piece {
     /// on the `equal` members.
     #[must_use]
     pub fn next(&self, key: &[u8], took: Duration, equal: &[MemberId]) -> Piece {
-        let factor = PIECE_TIME.div_duration_f64(took).min(2.0);
         let members = equal.iter().copied();
         bounds::COMPARED_FIRST_ROWS.note(true);
         Piece {
-            rows: ((f64::from(self.rows) * factor) as u32).max(1),
+            rows: resized(self.rows, took),
             after: key.to_vec(),
             members: members.filter(|member| self.follows_on(*member)).collect(),
             page: self.end_page(),
@@ -98,6 +117,7 @@ impl Piece {
     #[must_use]
     pub fn is_like(&self, other: &Piece) -> bool {
         (self.relation, self.rows, &self.after) == (other.relation, other.rows, &other.after)
+            && self.is_by_pages == other.is_by_pages
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::digest::{self, Read};
 use super::messages::say;
+use super::pages;
 use super::stored::{data_dir, is_stored, prune_results, results};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, elog, heap, latch, locks, shmem, sys, transaction};
@@ -110,6 +111,11 @@ impl<'m> Checker<'m> {
         match &finding {
             Finding::Open if own.since.elapsed() < TIMEOUT + own.took * 10 => return Ok(None),
             Finding::Open | Finding::Equal | Finding::Unknown => {}
+            // That shows nothing. The leader asks again.
+            _ if own.piece.is_by_pages => {
+                own.is_judged = true;
+                return Ok(Some(finding));
+            }
             Finding::Wrong => give_up(own)?,
             Finding::Others(members) => {
                 let members: Vec<String> = members.iter().map(ToString::to_string).collect();
@@ -181,11 +187,12 @@ pub fn release(question: &Question, gid: Gid) -> bool {
 
 /// Reads a piece as of this GID. The order of commits stands still until the question is closed.
 fn read_as_of(gid: Gid, piece: &Piece) -> Result<Read> {
-    transaction::begin()?;
+    let snapshot = transaction::begin()?;
     // A rewrite that is committed later would hide the rows.
     let is_free = locks::take_if_free(piece.relation, sys::AccessShareLock as i32)?;
     let in_time = release(&shmem::chores().checks.question, gid);
     let read = match is_free && in_time {
+        true if piece.is_by_pages => pages::read(piece, snapshot)?,
         true => digest::read(piece)?,
         false => Read::without_rows(piece, UNKNOWN),
     };

@@ -1,17 +1,18 @@
 //! Computes the digest of a table's rows, or of a piece of them.
 //!
-//! Members store rows in different places, so a piece is a run of rows in the order of the primary
-//! key. A table without a suitable key is read whole.
+//! Members store rows in different places, so a piece is a run of rows in the order of a key: the
+//! primary key, or a unique constraint without nulls. All members have the same constraints at one
+//! GID, which is not true of indexes.
 
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{query, shmem};
+use crate::pg::{query, shmem, transaction};
 use pgr_core::coordinator::row_check::{DAMAGED, UNKNOWN};
 use pgr_core::mode::Release;
 use pgr_core::row::piece::Piece;
 use pgr_core::row::text::{self, Columns};
 
-/// The types of keys whose order and text are the same on all members.
-const KEY_TYPES: &str = "{bool,bpchar,bytea,date,int2,int4,int8,numeric,oid,text,time,timestamp,timestamptz,uuid,varchar}";
+/// The types of keys whose order and text are the same on all members. So are those of enums.
+const KEY_TYPES: &str = "{bool,bpchar,bytea,date,inet,int2,int4,int8,numeric,oid,text,time,timestamp,timestamptz,uuid,varchar}";
 
 /// What this member has read.
 pub(super) struct Read {
@@ -23,6 +24,16 @@ pub(super) struct Read {
 }
 
 impl Read {
+    /// The result for rows that were read.
+    pub fn of(name: String, digest: u64, last_key: Option<Vec<u8>>) -> Read {
+        Read {
+            name,
+            // The other two values have a meaning.
+            digest: digest.clamp(1, DAMAGED - 1),
+            last_key,
+        }
+    }
+
     /// The result for a table that was not read.
     pub fn without_rows(piece: &Piece, digest: u64) -> Read {
         Read {
@@ -33,7 +44,7 @@ impl Read {
     }
 }
 
-/// The columns of a primary key, as lists for a query.
+/// The columns of a key, as lists for a query.
 struct Key {
     /// Their names in a table that is called `t`.
     columns: String,
@@ -53,10 +64,14 @@ impl Key {
     fn of(relation: u32) -> Result<Option<Key>> {
         let list = |item: &str| {
             query::first(&format!(
-                "SELECT string_agg(format('{item}', a.attname, k.n, y.typname), ', ' ORDER BY k.n)
-                 FROM pg_constraint c, unnest(c.conkey) WITH ORDINALITY k (attnum, n), pg_attribute a, pg_type y
-                 WHERE c.conrelid = {relation} AND c.contype = 'p' AND (a.attrelid, a.attnum) = (c.conrelid, k.attnum) AND y.oid = a.atttypid
-                 HAVING bool_and(y.oid = ANY ('{KEY_TYPES}'::regtype[]))"
+                "SELECT string_agg(format('{item}', a.attname, k.n, format_type(b.oid, -1)), ', ' ORDER BY k.n)
+                 FROM pg_constraint c, unnest(c.conkey) WITH ORDINALITY k (attnum, n), pg_attribute a, pg_type y, pg_type b
+                 WHERE c.conrelid = {relation} AND c.contype IN ('p', 'u') AND (a.attrelid, a.attnum) = (c.conrelid, k.attnum)
+                 AND y.oid = a.atttypid AND b.oid = CASE y.typtype WHEN 'd' THEN y.typbasetype ELSE y.oid END
+                 GROUP BY c.contype, c.conkey, c.oid
+                 HAVING bool_and((b.oid = ANY ('{KEY_TYPES}'::regtype[]) OR y.typtype = 'e') AND a.attnotnull AND NOT EXISTS (
+                     SELECT FROM pg_constraint n WHERE (n.conrelid, n.contype, n.conkey[1]) = (c.conrelid, 'n', k.attnum) AND NOT n.convalidated))
+                 ORDER BY c.contype, c.conkey LIMIT 1"
             ))
         };
         let Some(columns) = list("t.%1$I")? else {
@@ -64,7 +79,7 @@ impl Key {
         };
         Ok(Some(Key {
             columns,
-            values: list("(SELECT k[%2$s]::%3$I FROM start)")?.unwrap_or_default(),
+            values: list("(SELECT k[%2$s]::%3$s FROM start)")?.unwrap_or_default(),
             renamed: list("t.%1$I AS k%2$s")?.unwrap_or_default(),
             texts: list("t.k%2$s::text")?.unwrap_or_default(),
             backwards: list("t.k%2$s DESC")?.unwrap_or_default(),
@@ -114,23 +129,45 @@ impl Key {
             None => Ok(()),
             Some(row) => Err(PgError::new(
                 "XX002",
-                format!("the primary key of table {table} lacks the row at {row}"),
+                format!("the key of table {table} lacks the row at {row}"),
             )),
         }
     }
 }
 
-/// Reads a piece with the snapshot of the current transaction, which has locked the table.
-pub(super) fn read(piece: &Piece) -> Result<Read> {
-    let relation = piece.relation;
-    let unreadable = || guard::internal(format!("table {relation} has no digest"));
-    let name = query::first(&format!(
+/// Whether a table can be read in pieces. Runs in a transaction of its own.
+pub(super) fn has_key(relation: u32) -> Result<bool> {
+    transaction::begin()?;
+    let key = Key::of(relation)?;
+    transaction::commit()?;
+    Ok(key.is_some())
+}
+
+pub(super) fn unreadable(relation: u32) -> PgError {
+    guard::internal(format!("table {relation} has no digest"))
+}
+
+/// The name of a table, for queries and messages.
+pub(super) fn name(relation: u32) -> Result<String> {
+    query::first(&format!(
         "SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
          WHERE c.oid = {relation}"
     ))?
-    .ok_or_else(unreadable)?;
+    .ok_or_else(|| unreadable(relation))
+}
+
+/// The hash of a row of a table that is called `t`, and whether it has values by their OIDs.
+pub(super) fn row_hash(relation: u32) -> Result<(String, bool)> {
     let mut query = |sql: &str| query::first(sql).map(Option::unwrap_or_default);
     let Columns { list, has_oids } = text::columns(relation, &mut query)?;
+    let hash = format!("hashtextextended(ROW({list})::text COLLATE \"C\", 0)");
+    Ok((hash, has_oids))
+}
+
+/// Reads a piece with the snapshot of the current transaction, which has locked the table.
+pub(super) fn read(piece: &Piece) -> Result<Read> {
+    let relation = piece.relation;
+    let (name, (hash, has_oids)) = (name(relation)?, row_hash(relation)?);
     // Earlier releases print such values by name, so their digests would contradict this one.
     if has_oids && !shmem::group().all_run(Release::V0_3) {
         return Ok(Read {
@@ -138,7 +175,6 @@ pub(super) fn read(piece: &Piece) -> Result<Read> {
             ..Read::without_rows(piece, UNKNOWN)
         });
     }
-    let hash = format!("hashtextextended(ROW({list})::text COLLATE \"C\", 0)");
     let digest = |hash: &str| {
         format!("hashtextextended(concat_ws(' ', count(*), sum({hash})) COLLATE \"C\", 0)")
     };
@@ -166,10 +202,6 @@ pub(super) fn read(piece: &Piece) -> Result<Read> {
     if let Some(key) = key {
         key.check_pages(&name, piece, last_key.is_none())?;
     }
-    Ok(Read {
-        name,
-        // The other two values have a meaning.
-        digest: (digest.ok_or_else(unreadable)?.cast_unsigned()).clamp(1, DAMAGED - 1),
-        last_key,
-    })
+    let digest = digest.ok_or_else(|| unreadable(relation))?;
+    Ok(Read::of(name, digest.cast_unsigned(), last_key))
 }

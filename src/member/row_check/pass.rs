@@ -1,6 +1,7 @@
 //! The questions of the member that leads.
 
 use super::checker::{Checker, IDLE};
+use super::digest::has_key;
 use super::messages::say;
 use super::stored::data_dir;
 use crate::pg::guard::Result;
@@ -145,9 +146,9 @@ impl Pass {
                 .first_table(&format!("oid = {}", piece.relation))?
                 .is_some()
             {
-                return Ok(Some(match have_one_order() {
+                return Ok(Some(match piece.is_whole() || have_one_order() {
                     true => piece,
-                    false => Piece::whole(piece.groups, piece.relation),
+                    false => Piece::by_pages(piece.groups, piece.relation),
                 }));
             }
         }
@@ -160,14 +161,17 @@ impl Pass {
         let pages = first(&format!(
             "SELECT sum(relpages) FROM pg_class WHERE oid IN ({relation}, (SELECT reltoastrelid FROM pg_class WHERE oid = {relation}))"
         ))?;
-        let has_pieces = pages
-            .is_some_and(|pages| bounds::COMPARED_WHOLE_PAGES_MAX.is_exceeded_by(pages as usize))
-            && shmem::group().all_run(Release::V0_6)
-            && have_one_order();
-        Ok(Some(match has_pieces {
-            true => Piece::first(self.groups, relation, rows_per_page(relation)?),
-            false => Piece::whole(self.groups, relation),
-        }))
+        let is_large = pages
+            .is_some_and(|pages| bounds::COMPARED_WHOLE_PAGES_MAX.is_exceeded_by(pages as usize));
+        Ok(Some(
+            if !is_large || !shmem::group().all_run(Release::V0_6) {
+                Piece::whole(self.groups, relation)
+            } else if have_one_order() && has_key(relation)? {
+                Piece::first(self.groups, relation, rows_per_page(relation)?)
+            } else {
+                Piece::by_pages(self.groups, relation)
+            },
+        ))
     }
 
     fn take(&mut self, finding: Finding, checker: &Checker<'_>) {
@@ -185,6 +189,14 @@ impl Pass {
             }
             (Finding::Equal, None) => self.equal += 1,
             (Finding::Open | Finding::Unknown, _) => self.unknown.push_back(self.last.clone()),
+            _ if self.last.is_by_pages => {
+                let name = &own.read.name;
+                let text = format!(
+                    "table {name} may have changed while it was compared: reading it with one snapshot"
+                );
+                elog::log(sys::LOG, &text);
+                self.rest = Some(Piece::whole(self.last.groups, self.last.relation));
+            }
             (Finding::Wrong | Finding::Others(_) | Finding::Undecided, _) => self.others += 1,
         }
         self.next = self.next.max(Instant::now() + own.took * REST);

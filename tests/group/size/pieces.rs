@@ -14,10 +14,20 @@ const TABLE: &str = r#"CREATE TABLE t ("a b" text, id int8, v int4, PRIMARY KEY 
 const RESULTS: &str =
     "SELECT count(*) FROM pg_stat_replication_comparisons WHERE relname IN ('t', 'small')";
 
+/// It has no key, and room for new rows in all its pages.
+const KEYLESS: &str = "CREATE EXTENSION injection_points;
+    CREATE TABLE t (id int4, note text) WITH (autovacuum_enabled = off);
+    INSERT INTO t SELECT i, repeat('x', 900) FROM generate_series(1, 20000) i; DELETE FROM t WHERE id % 2 = 0";
+const ONE_SNAPSHOT: &str = "reading it with one snapshot";
+
 fn group(name: &str, members: usize) -> TestGroup {
+    group_of(name, members, TABLE)
+}
+
+fn group_of(name: &str, members: usize, init: &str) -> TestGroup {
     let mut options = options(members);
     options.configuration += COUNTS_GIDS;
-    let group = group_with(name, options, TABLE);
+    let group = group_with(name, options, init);
     group.wait_in_step(TIMEOUT).expect("in step");
     group
 }
@@ -90,4 +100,104 @@ fn rows_that_the_primary_key_lacks_are_found() {
     let differs = format!("{RESULTS} AND was_equal = (relname = 'small')");
     group.await_own(group.member(1).expect("member"), &differs, 2);
     assert!(incidents::read(&second.log).contains("lacks the row at"));
+}
+
+#[test]
+fn a_unique_constraint_without_nulls_serves_as_a_key() {
+    // The first two constraints can't: one has nulls, and the other may have.
+    let init = "CREATE TYPE side AS ENUM ('right', 'left'); CREATE DOMAIN code AS char(7);
+        CREATE TABLE t (a int4 UNIQUE, b int4 UNIQUE, s side NOT NULL, c code NOT NULL, UNIQUE (s, c)) WITH (fillfactor = 10);
+        INSERT INTO t SELECT nullif(i, 7), nullif(i, 8), (enum_range(NULL::side))[1 + i % 2], i FROM generate_series(1, 45000) i;
+        ALTER TABLE t ADD NOT NULL b NOT VALID; ANALYZE t";
+    let group = group_of("size-unique-pieces", 2, init);
+    set_interval(&group, "1s");
+    let second = group.member(2).expect("member");
+    let after = || Some(Progress::read(&second.data)?.asked?.1.after).filter(|key| !key.is_empty());
+    // In hexadecimal digits, the key begins with `{right`.
+    assert!(wait_for(TIMEOUT, after).is_some_and(|key| key.starts_with(b"7b7269676874")));
+    group.await_own(second, &format!("{RESULTS} AND was_equal"), 1);
+}
+
+/// Runs `sql` while member 3 has read only the first pages of the table, and the others all.
+/// Returns the logs of all members, once they have found the table equal.
+fn compare_by_pages_beside(name: &str, sql: &str) -> String {
+    const POINT: &str = "'replication-check-between-pages'";
+    let group = group_of(name, 3, KEYLESS);
+    group.execute(1, "ALTER DATABASE app SET LEADER NUMBER 1");
+    group.execute(1, "VACUUM ANALYZE t");
+    group.execute(
+        3,
+        &format!("SELECT injection_points_attach({POINT}, 'wait')"),
+    );
+    set_interval(&group, "1s");
+    let checkers = "SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_xmin IS NULL";
+    let waits = format!("{checkers} AND wait_event = {POINT}");
+    group.await_own(group.member(3).expect("member"), &waits, 1);
+    set_interval(&group, "1h");
+    group.wait_in_step(TIMEOUT).expect("in step");
+    let rests = format!(
+        "{checkers} AND backend_type = 'replication comparison' AND wait_event = 'ReplicationHelperMain'"
+    );
+    for number in [1, 2] {
+        group.await_own(group.member(number).expect("member"), &rests, 1);
+    }
+    group.execute(1, sql);
+    group.wait_in_step(TIMEOUT).expect("in step");
+    let go_on =
+        format!("SELECT injection_points_detach({POINT}), injection_points_wakeup({POINT})");
+    group.execute(3, &go_on);
+    for member in group.running() {
+        group.await_own(member, &format!("{RESULTS} AND was_equal"), 1);
+    }
+    String::from_iter(group.running().map(|member| incidents::read(&member.log)))
+}
+
+#[test]
+fn a_table_without_a_key_that_only_grows_needs_no_long_snapshot() {
+    let insert = "INSERT INTO t SELECT -i, repeat('y', 900) FROM generate_series(1, 12000) i";
+    let logs = compare_by_pages_beside("size-pages-grow", insert);
+    assert!(!logs.contains(ONE_SNAPSHOT), "{logs}");
+}
+
+#[test]
+fn a_row_that_goes_between_two_snapshots_is_no_difference() {
+    let logs = compare_by_pages_beside("size-pages-shrink", "DELETE FROM t WHERE id = 19999");
+    assert!(logs.contains(ONE_SNAPSHOT), "{logs}");
+    assert!(!logs.contains("rows of table public.t differ"), "{logs}");
+}
+
+#[test]
+fn a_difference_in_the_last_page_is_found() {
+    let group = group_of("size-last-page", 2, KEYLESS);
+    group.execute(1, "ANALYZE t");
+    let last = "UPDATE t SET id = 0 WHERE id = 19999";
+    group.outside_of_group(2, || group.execute(2, last));
+    set_interval(&group, "1s");
+    let first = group.member(1).expect("member");
+    group.await_own(first, &format!("{RESULTS} AND NOT was_equal"), 1);
+    let logs = String::from_iter(group.running().map(|member| incidents::read(&member.log)));
+    assert!(logs.contains(ONE_SNAPSHOT), "{logs}");
+}
+
+#[test]
+fn every_database_of_an_upgraded_group_gets_the_view() {
+    let group = group_of("size-views", 2, "");
+    group.execute(1, "CREATE DATABASE further");
+    let on = |number, database: &str, sql: &str| {
+        let member = group.member(number).expect("member");
+        member.execute(database, sql, sql)
+    };
+    let databases = ["further", "template1", "postgres", "app"];
+    let drop = "SET allow_system_table_mods = on; DROP VIEW pg_stat_replication_comparisons";
+    for database in databases {
+        on(1, database, drop).unwrap_or_else(|e| panic!("{e}"));
+    }
+    for server in &group.servers {
+        server.stop(StopMode::Fast).expect("stop");
+        group.start(server.number);
+    }
+    for (number, database) in [1, 2].into_iter().cycle().zip(databases) {
+        wait_for(TIMEOUT, || on(number, database, RESULTS).ok()).expect(database);
+    }
+    group.assert_identical();
 }
