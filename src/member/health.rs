@@ -47,7 +47,7 @@ pub fn watch_disks() -> Result<()> {
                 disks.probe_since.store(0, Relaxed);
             }
             // A file system that does not tell its size has no limit.
-            let free = room::free_bytes(&[log_dir::path()]).unwrap_or(u64::MAX / 2);
+            let free = room::free_bytes(&log_dir::path()).unwrap_or(u64::MAX / 2);
             disks.log_free.store(free.saturating_add(1), Relaxed);
             std::thread::sleep(PROBE_INTERVAL);
         }

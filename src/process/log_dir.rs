@@ -23,6 +23,6 @@ pub fn seems_full() -> bool {
 pub fn free_bytes() -> Option<u64> {
     match seems_full() {
         true => Some(0),
-        false => room::free_bytes(&[path()]),
+        false => room::free_bytes(&path()),
     }
 }

@@ -161,12 +161,23 @@ fn the_consumer_of_a_failover_slot_leaves_a_member_whose_disk_stands_still() {
 fn a_copy_that_does_not_fit_says_so_at_its_start() {
     let mut options = options(3);
     options.configuration += "replication_log_keep_size = 64MB\nreplication_compression = off\n";
+    options.configuration += "allow_in_place_tablespaces = on\n";
     let tables = "CREATE TABLE t (v text); ALTER TABLE t ALTER v SET STORAGE external";
     let group = group_with("no-room-for-copy", options, tables);
     let Some(disk) = Disk::mount(&group) else {
         return;
     };
+    // The room of another disk does not help.
+    assert!(disk.run(r#"mkdir roomy; chown --reference="$DATA" roomy"#));
     let first = &group.servers[0];
+    let location = group.dir.join("roomy");
+    for member in &group.servers {
+        let sql = match member.number {
+            1 => format!("CREATE TABLESPACE roomy LOCATION '{}'", location.display()),
+            _ => "CREATE TABLESPACE roomy LOCATION ''".to_owned(),
+        };
+        group.execute(member.number, &sql);
+    }
     first.stop(StopMode::Fast).expect("stop");
     let mut client = group.client(2);
     let megabyte = "INSERT INTO t SELECT repeat('x', 1 << 17) FROM generate_series(1, 8)";

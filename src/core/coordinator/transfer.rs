@@ -316,12 +316,6 @@ impl Receiving {
             .collect())
     }
 
-    /// The bytes that are here, and about how many there will be without WAL, once that is known.
-    #[must_use]
-    pub fn extent(&self) -> Option<(u64, u64)> {
-        self.size.map(|size| (self.passed_on, size))
-    }
-
     /// How far the copy is, for a user. Its size lacks WAL and later growth, so it may be passed.
     #[must_use]
     pub fn progress(&self) -> String {

@@ -16,6 +16,7 @@
 
 pub mod archive;
 pub mod files;
+mod space;
 
 use super::database_list::List;
 use super::group_file::{DIR, MEMBERS, State, replace};

@@ -36,7 +36,7 @@ impl Needs {
         let device = fs::metadata(folder).map_err(about(folder))?.dev();
         let need = self.0.entry(device).or_default();
         need.folders.push(folder.to_owned());
-        need.bytes += bytes;
+        need.bytes = need.bytes.saturating_add(bytes);
         need.files += files;
         Ok(())
     }
@@ -53,6 +53,16 @@ impl Needs {
             (bytes + size.next_multiple_of(8192), files + 1)
         });
         self.add(into, bytes, files).map(|()| bytes)
+    }
+
+    /// A folder whose file system has too few bytes, with those that it needs and has.
+    #[must_use]
+    pub fn shortage(&self) -> Option<(&Path, u64, u64)> {
+        self.0.values().find_map(|need| {
+            let folder = need.folders.first()?;
+            let free = free_bytes(folder).filter(|free| *free < need.bytes)?;
+            Some((folder.as_path(), need.bytes, free))
+        })
     }
 
     /// Fails unless all of it can be written now.
@@ -104,16 +114,11 @@ impl Need {
     }
 }
 
-/// The free bytes on the file systems of these folders together. `None` if one does not tell.
+/// The free bytes on the file system of a folder. `None` if it does not tell.
 #[must_use]
-pub fn free_bytes(folders: &[PathBuf]) -> Option<u64> {
-    let free = |folder: &PathBuf| {
-        let system = statvfs(folder).ok().filter(|system| system.blocks() != 0)?;
-        let bytes = (system.blocks_available()).saturating_mul(system.fragment_size());
-        Some((fs::metadata(folder).ok()?.dev(), bytes))
-    };
-    let by_device: Option<BTreeMap<u64, u64>> = folders.iter().map(free).collect();
-    Some(by_device?.into_values().fold(0, u64::saturating_add))
+pub fn free_bytes(folder: &Path) -> Option<u64> {
+    let system = statvfs(folder).ok().filter(|system| system.blocks() != 0)?;
+    Some((system.blocks_available()).saturating_mul(system.fragment_size()))
 }
 
 /// Whether an error concerns only the attempt, and not the copy itself.

@@ -9,6 +9,7 @@ use crate::process::databases;
 use pgr_core::coordinator::transfer::CHUNK_BYTES;
 use pgr_core::datadir::resync_files::archive::{self, Packer, Tablespaces};
 use pgr_core::datadir::resync_files::{self, TABLESPACES};
+use pgr_core::mode::Release;
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
@@ -61,8 +62,11 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
     let before = last_change()?;
     let tablespaces = named(resync_files::tablespaces(packer.data_dir).map_err(failed)?)?;
     resync::backup_start()?;
-    let size = archive::size(packer.data_dir, tablespaces.keys().copied()).map_err(failed)?;
-    shmem::server().copy_sizes[of_worker() as usize].store(size, Relaxed);
+    let size = match shmem::group().all_run(Release::V0_6) {
+        true => packer.sizes(&tablespaces),
+        false => archive::size(packer.data_dir, tablespaces.keys().copied()),
+    };
+    shmem::server().copy_sizes[of_worker() as usize].store(size.map_err(failed)?, Relaxed);
     packer.data(&tablespaces).map_err(failed)?;
     latch::fail_point(c"replication-copy-send")?;
     // The copy has all commits up to the end of the backup, and needs the group log from there on.

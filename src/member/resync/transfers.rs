@@ -9,7 +9,7 @@ use pgr_core::coordinator::Stats;
 use pgr_core::coordinator::retention::{Holds, Taker};
 use pgr_core::coordinator::transfer::{Frame, OFFER, Receiving, Sending};
 use pgr_core::datadir::group_file::State;
-use pgr_core::datadir::{holds, resync_files, room};
+use pgr_core::datadir::holds;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId, Oid};
 use pgr_core::limits::COPIES_MAX;
@@ -22,8 +22,6 @@ use std::sync::atomic::Ordering::SeqCst;
 const WHOLE: &str = "it is whole";
 /// `pgr join` has a slot whose name begins like this, until its server has joined.
 const JOIN_SLOT: &[u8] = b"pgr_join_";
-/// When so much of a copy has been passed on, the remains of earlier ones are gone.
-const BEGUN_BYTES: u64 = 2 << 20;
 
 /// The other end of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,32 +56,9 @@ struct Taking {
     peer: Peer,
     process: ToProcess,
     window: Receiving,
-    has_room: bool,
 }
 
 impl Taking {
-    /// Fails if the disks can't take the rest of the copy. It looks only once.
-    fn check_room(&mut self) -> Result<(), String> {
-        let begun = |(here, _): &(u64, u64)| !self.has_room && *here >= BEGUN_BYTES;
-        let Some((here, size)) = self.window.extent().filter(begun) else {
-            return Ok(());
-        };
-        self.has_room = true;
-        let data_dir = Path::new(shmem::DATA_DIR);
-        let oids = resync_files::tablespaces(data_dir).unwrap_or_default();
-        let link = |oid| data_dir.join(format!("{}/{oid}", resync_files::TABLESPACES));
-        let folders = Vec::from_iter(oids.into_iter().map(link).chain([data_dir.to_owned()]));
-        match room::free_bytes(&folders).map(|free| free.saturating_add(here)) {
-            Some(free) if free < size => Err(format!(
-                "it needs {} MB, and only {} MB are free beside the old data: add space, or stop the server, remove its data by \"find '{}' -mindepth 1 -delete\", and add it again as an empty one",
-                size >> 20,
-                free >> 20,
-                std::env::current_dir().unwrap_or_default().display()
-            )),
-            _ => Ok(()),
-        }
-    }
-
     /// Returns whether the copy is whole.
     fn pump(&mut self, out: &mut Vec<Frame>) -> Result<bool, String> {
         let passed_on = self.window.pump(&mut self.process);
@@ -159,7 +134,6 @@ impl Transfers {
             peer,
             process: ToProcess::start(Background::Receiver, 0)?,
             window: Receiving::default(),
-            has_room: false,
         });
         self.send(peer, &Frame::Request(gid));
         self.send(peer, &OFFER);
@@ -328,7 +302,6 @@ impl Transfers {
             });
         }
         self.with_taking(|taking, out| {
-            taking.check_room()?;
             out.extend(taking.window.tick(rate)?);
             Ok(false)
         });

@@ -4,8 +4,10 @@
 //! ends with [`END`] is whole.
 
 use super::files::{list, name, sync};
+use super::space::advice;
 use super::{DATA, HISTORY, SPARE_TABLESPACES, STAGED, TABLESPACES, WAL, folder, version_folders};
 use crate::datadir::missing::found;
+use crate::datadir::room::Needs;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,6 +25,9 @@ const TABLESPACE: u8 = 4;
 /// Why the sender has given up.
 const ERROR: u8 = 5;
 const END: u8 = 6;
+/// The size of a tablespace, a space, and its name; without a name, that of the data directory.
+/// These records come first. Releases before 0.6.0 neither send nor take them.
+const SIZE: u8 = 7;
 
 const CONTENT_BYTES_MAX: usize = 256 << 10;
 /// A file is synced after so many bytes, so that no single sync holds up the group log for long.
@@ -55,11 +60,22 @@ fn is_sent(name: &str) -> bool {
 /// The bytes of the files that [`Packer::data`] would add now.
 pub fn size(data_dir: &Path, tablespaces: impl IntoIterator<Item = u32>) -> io::Result<u64> {
     let tops = DATA.iter().filter(|top| has_files(top));
-    let mut paths = Vec::from_iter(tops.map(|top| data_dir.join(top)));
-    for oid in tablespaces {
-        let link = data_dir.join(format!("{TABLESPACES}/{oid}"));
-        paths.extend(version_folders(data_dir, &link)?);
-    }
+    let own = size_below(Vec::from_iter(tops.map(|top| data_dir.join(top))))?;
+    let sizes = tablespaces
+        .into_iter()
+        .map(|oid| tablespace_size(data_dir, oid));
+    Ok(own + sizes.sum::<io::Result<u64>>()?)
+}
+
+fn link(oid: u32) -> PathBuf {
+    Path::new(TABLESPACES).join(oid.to_string())
+}
+
+fn tablespace_size(data_dir: &Path, oid: u32) -> io::Result<u64> {
+    size_below(version_folders(data_dir, &data_dir.join(link(oid)))?)
+}
+
+fn size_below(mut paths: Vec<PathBuf>) -> io::Result<u64> {
     let mut bytes = 0;
     while let Some(path) = paths.pop() {
         match found(fs::metadata(&path))?.filter(|_| is_sent(name(&path))) {
@@ -90,6 +106,18 @@ impl<W: Write> Packer<'_, W> {
         self.out.write_all(&[kind])?;
         self.out.write_all(&(content.len() as u32).to_le_bytes())?;
         self.out.write_all(content)
+    }
+
+    /// Tells the receiver what room each of its disks needs. Returns the sum.
+    pub fn sizes(&mut self, tablespaces: &Tablespaces) -> io::Result<u64> {
+        let mut sum = size(self.data_dir, [])?;
+        self.record(SIZE, format!("{sum} "))?;
+        for (oid, tablespace) in tablespaces {
+            let bytes = tablespace_size(self.data_dir, *oid)?;
+            self.record(SIZE, format!("{bytes} {tablespace}"))?;
+            sum += bytes;
+        }
+        Ok(sum)
     }
 
     /// Adds all data but WAL. A base backup must be running, whose WAL mends what changes
@@ -179,6 +207,15 @@ impl<W: Write> Packer<'_, W> {
 
 /// Makes a durable copy of a stream. `own` are the tablespaces of this server.
 pub fn unpack(data_dir: &Path, own: &Tablespaces, stream: &mut impl Read) -> io::Result<()> {
+    match store(data_dir, own, stream) {
+        Err(error) if error.kind() == ErrorKind::StorageFull => {
+            Err(io::Error::other(format!("{error}: {}", advice(data_dir)?)))
+        }
+        stored => stored,
+    }
+}
+
+fn store(data_dir: &Path, own: &Tablespaces, stream: &mut impl Read) -> io::Result<()> {
     let mut places = Places {
         data_dir,
         staged: BTreeMap::new(),
@@ -186,8 +223,12 @@ pub fn unpack(data_dir: &Path, own: &Tablespaces, stream: &mut impl Read) -> io:
     };
     places.create(folder(data_dir))?;
     let (mut content, mut file, mut unsynced) = (Vec::new(), None::<File>, 0);
+    let mut needs = Needs::default();
     loop {
         let kind = read_record(stream, &mut content)?;
+        if kind != SIZE {
+            check_room(&std::mem::take(&mut needs))?;
+        }
         if let Some(file) = file
             .as_ref()
             .filter(|_| kind != BYTES || unsynced >= SYNC_BYTES)
@@ -203,12 +244,26 @@ pub fn unpack(data_dir: &Path, own: &Tablespaces, stream: &mut impl Read) -> io:
             }
             (FILE, _) => file = Some(File::create(places.of(&text())?)?),
             (FOLDER, _) => places.create(places.of(&text())?)?,
+            (SIZE, _) => places.need(&text(), own, &mut needs)?,
             (TABLESPACE, _) => places.tablespace(&text(), own)?,
             (ERROR, _) => return Err(io::Error::other(text())),
             (END, _) => return places.folders.iter().try_for_each(|f| sync(f)),
             _ => return Err(invalid("an unexpected record")),
         }
     }
+}
+
+fn check_room(needs: &Needs) -> io::Result<()> {
+    let Some((folder, needed, free)) = needs.shortage() else {
+        return Ok(());
+    };
+    let text = format!(
+        "it needs {} MB, and only {} MB are free beside the old data in \"{}\"",
+        needed.div_ceil(1 << 20),
+        free >> 20,
+        folder.canonicalize()?.display()
+    );
+    Err(io::Error::new(ErrorKind::StorageFull, text))
 }
 
 fn read_record(stream: &mut impl Read, content: &mut Vec<u8>) -> io::Result<u8> {
@@ -225,6 +280,12 @@ fn read_record(stream: &mut impl Read, content: &mut Vec<u8>) -> io::Result<u8> 
     }
     content.resize(length, 0);
     read(content).map(|()| kind)
+}
+
+/// Splits a record into its number and its name.
+fn numbered<N: std::str::FromStr>(record: &str) -> Option<(N, &str)> {
+    let (number, name) = record.split_once(' ')?;
+    Some((number.parse().ok()?, name))
 }
 
 /// Where the parts of a copy go.
@@ -254,17 +315,25 @@ impl Places<'_> {
         Ok(staged.unwrap_or_else(|| folder(self.data_dir).join(path)))
     }
 
+    /// The link to the location that a tablespace of this name has on this server.
+    fn location(&self, name: &str, own: &Tablespaces) -> Option<PathBuf> {
+        let (oid, _) = own.iter().find(|(_, own)| *own == name)?;
+        Some(self.data_dir.join(link(*oid))).filter(|link| link.is_symlink())
+    }
+
+    fn need(&self, record: &str, own: &Tablespaces, needs: &mut Needs) -> io::Result<()> {
+        let (bytes, name) = numbered(record).ok_or_else(|| invalid("a size that is no number"))?;
+        let location = self.location(name, own).filter(|_| !name.is_empty());
+        needs.add(location.as_deref().unwrap_or(self.data_dir), bytes, 0)
+    }
+
     /// A tablespace goes to the location that its name has on this server, or else into the data
     /// directory.
     fn tablespace(&mut self, record: &str, own: &Tablespaces) -> io::Result<()> {
-        let parts = record.split_once(' ');
-        let parts = parts.and_then(|(oid, name)| Some((oid.parse::<u32>().ok()?, name)));
-        let (oid, name) = parts.ok_or_else(|| invalid("a tablespace without an OID"))?;
-        let link = |oid: u32| Path::new(TABLESPACES).join(oid.to_string());
-        let known = own.iter().find(|(_, own)| *own == name);
-        let location = match known.map(|(oid, _)| self.data_dir.join(link(*oid))) {
-            Some(own) if own.is_symlink() => own,
-            _ => self.spare_location()?,
+        let (oid, name) = numbered(record).ok_or_else(|| invalid("a tablespace without an OID"))?;
+        let location = match self.location(name, own) {
+            Some(location) => location,
+            None => self.spare_location()?,
         };
         let location = location.canonicalize()?;
         // The link comes first, because the remains of an attempt are found by it.

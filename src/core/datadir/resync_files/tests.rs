@@ -248,3 +248,29 @@ fn a_copy_of_another_major_version_replaces_nothing() {
     assert!(refusal.ends_with("PostgreSQL 19, and this one 18"));
     assert_eq!(adopt(&servers.own()).unwrap(), Adoption::NoCopy);
 }
+
+#[test]
+fn each_disk_needs_room_for_its_part_and_the_advice_empties_all_of_them() {
+    let servers = Servers::new("no room's");
+    let free = crate::datadir::room::free_bytes(&servers.0).unwrap();
+    let large = File::create(servers.0.join("other/pg_tblspc/30/PG_18_1/16384/4")).unwrap();
+    large.set_len(2 * free).unwrap();
+    let mut stream = Vec::new();
+    let mut packer = Packer {
+        data_dir: &servers.0.join("other"),
+        out: &mut stream,
+    };
+    assert!(packer.sizes(&[(30, "fast".into())].into()).unwrap() > 2 * free);
+    packer.finish(Ok(())).unwrap();
+    let error = servers.unpack(&stream).unwrap_err().to_string();
+    assert!(error.contains("MB are free beside the old data"), "{error}");
+    assert!(error.contains("pgr join"), "{error}");
+    let command = error.split('"').nth(3).unwrap();
+    let shell = std::process::Command::new("sh")
+        .args(["-c", command])
+        .status();
+    assert!(shell.unwrap().success(), "{command}");
+    let left = |folder| list(&servers.0.join(folder)).unwrap().len();
+    // The folder of another major version stays.
+    assert_eq!(["own", "wal", "disk"].map(left), [0, 0, 1]);
+}
