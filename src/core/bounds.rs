@@ -101,6 +101,7 @@ bounds! {
     APPLY_SORTED_INDEXES_MAX >= 1,
     COMPARED_WHOLE_PAGES_MAX >= 1,
     COMPARED_FIRST_ROWS >= 1,
+    UNWRITTEN_CHECKPOINT_BYTES_MAX >= 1,
 }
 
 const _: () = assert!(ALL.len() <= u64::BITS as usize);

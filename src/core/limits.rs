@@ -103,6 +103,8 @@ pub const POOL_BLOCK_BYTES: usize = 8 << 10;
 /// Maximum number of keys that the certifier retains. Above it the oldest go into its
 /// summary, which has at most as many entries.
 pub const CERTIFIER_KEYS_MAX: usize = 4 << 20;
+/// Maximum number of keys of all prepared transactions, which every checkpoint has.
+pub const PINNED_KEYS_MAX: usize = 4 << 20;
 /// Maximum number of read keys of a SERIALIZABLE transaction. Above it, keys of whole relations
 /// replace the others.
 pub const READ_KEYS_MAX: usize = 16 << 10;
@@ -238,11 +240,13 @@ pub const PIPELINE_BYTES_MAX: usize = 16 << 20;
 pub const OUTBOX_BYTES_MAX: usize = 2 * CHANGESET_BYTES_MAX;
 /// Maximum payload of messages that the leader has not proposed yet.
 pub const PROPOSALS_BYTES_MAX: usize = 4 * CHANGESET_BYTES_MAX;
-/// Bytes of log entries that stay in memory for members that lag.
+/// Bytes of stored log entries that stay in memory for members that lag, this one included.
 pub const LOG_CACHE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of log entries that stay in memory while this member knows of no member that lags. It may
 /// become the leader.
 pub const LOG_CACHE_BYTES_MIN: usize = 2 << 20;
+/// While checkpoints of more bytes wait for the disk, a follower delivers nothing.
+pub const UNWRITTEN_CHECKPOINT_BYTES_MAX: usize = 64 << 20;
 /// With so many outputs of the engine, further ones wait until these are handled. So a backlog is
 /// worked off within the processor's cache.
 pub const ENGINE_OUTPUTS_MAX: usize = 256;

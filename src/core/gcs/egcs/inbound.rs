@@ -211,7 +211,7 @@ impl Node {
             }
             match w.then {
                 AfterAppend::Nothing => {}
-                AfterAppend::Mark(mark) => {
+                AfterAppend::Mark(mark, _) => {
                     self.raft.mut_store().add_mark(mark);
                 }
                 AfterAppend::Restore(checkpoint, mark) => {

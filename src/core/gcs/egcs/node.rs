@@ -90,8 +90,8 @@ pub(super) struct Waiting {
 /// What else to do when an append is durable.
 pub(super) enum AfterAppend {
     Nothing,
-    /// The checkpoint can be used.
-    Mark(CheckpointMark),
+    /// The checkpoint, whose state has so many bytes, can be used.
+    Mark(CheckpointMark, usize),
     /// The coordinator restarts from another member's checkpoint.
     Restore(Box<Checkpoint>, CheckpointMark),
 }
@@ -545,12 +545,13 @@ impl Gcs for Node {
         };
         checkpoint.refers_to = refers_to;
         let mark = CheckpointMark::of(&checkpoint, self.log_bytes);
+        let then = AfterAppend::Mark(mark, checkpoint.state.len());
         let ticket = self.append(vec![Record::Checkpoint(checkpoint)]);
         self.waiting.push_back(Waiting {
             ticket,
             ready: 0,
             messages: Vec::new(),
-            then: AfterAppend::Mark(mark),
+            then,
         });
     }
 

@@ -56,7 +56,19 @@ impl Node {
     }
 
     fn is_paused(&self) -> bool {
-        self.pauses && self.is_primary() && !self.is_leader() && !self.abandons
+        (self.pauses || self.checkpoints_pile_up())
+            && self.is_primary()
+            && !self.is_leader()
+            && !self.abandons
+    }
+
+    /// A member that catches up can make checkpoints faster than its disk takes them.
+    fn checkpoints_pile_up(&self) -> bool {
+        let unwritten = self.waiting.iter().map(|waiting| match waiting.then {
+            AfterAppend::Mark(_, bytes) => bytes,
+            _ => 0,
+        });
+        bounds::UNWRITTEN_CHECKPOINT_BYTES_MAX.is_exceeded_by(unwritten.sum())
     }
 
     fn has_room_for_outputs(&self) -> bool {
@@ -68,15 +80,15 @@ impl Node {
             && self.out.iter().map(bytes).sum::<usize>() < OUTPUT_BYTES_MAX
     }
 
-    /// Keeps entries in memory only for followers that lack them.
+    /// Keeps entries in memory only for followers that lack them, and for their own delivery. A
+    /// member that catches up gets them faster than it delivers them, and reads most of them again.
     fn trim_cache(&mut self) {
         let log = &self.raft.raft.raft_log;
-        let needless = if self.is_paused() {
-            log.committed
-        } else {
-            log.applied
+        let stored = log.committed.min(log.persisted);
+        let done = match self.is_paused() {
+            true => stored,
+            false => log.applied.min(log.persisted),
         };
-        let done = needless.min(log.persisted);
         let followers = self.raft.raft.prs().iter().filter(|_| self.is_leader());
         let everywhere = followers.map(|(_, p)| p.matched).fold(done, u64::min);
         // After a pause, deliveries go on in the segment that was read last.
@@ -84,7 +96,7 @@ impl Node {
         let store = self.raft.mut_store();
         for (index, bound) in [
             (everywhere, bounds::LOG_CACHE_BYTES_MIN),
-            (done, bounds::LOG_CACHE_BYTES_MAX),
+            (stored, bounds::LOG_CACHE_BYTES_MAX),
         ] {
             bound.note(store.trim(index, bound.get()));
         }

@@ -176,7 +176,7 @@ impl Store {
         self.marks.clear();
     }
 
-    /// Removes delivered and durable entries up to `index` from memory while it has more than
+    /// Removes committed and durable entries up to `index` from memory while it has more than
     /// `bytes`. Returns whether it has removed any.
     pub fn trim(&mut self, index: u64, bytes: usize) -> bool {
         let before = self.cache.len();

@@ -3,9 +3,10 @@
 use super::checker::state;
 use super::memory_group::{MemoryGroup, id};
 use crate::gcs::egcs::members::JoinReply;
+use crate::gcs::egcs::store::Store;
 use crate::gcs::{Gcs, Input, Refused};
 use crate::ids::{Gid, MemberId};
-use crate::limits::ELECTION_TICKS;
+use crate::limits::{ELECTION_TICKS, UNWRITTEN_CHECKPOINT_BYTES_MAX};
 use bytes::Bytes;
 
 fn payload(n: u64) -> Bytes {
@@ -285,4 +286,54 @@ fn members_come_and_go_and_nobody_turns_deaf() {
         c.multicast(id(n), payload(n.into())).unwrap();
     }
     c.run_until("level", |c| c.level() && c.history.len() == 3);
+}
+
+/// Returns a group whose member 3 has stored so many megabytes, and has delivered only few of them.
+fn with_backlog(megabytes: usize) -> MemoryGroup {
+    let mut c = MemoryGroup::of(12, 3);
+    c.checkpoint_every = 1 << 40;
+    c.crash(id(3));
+    c.run_until("a leader", |c| c.leader().is_some());
+    for _ in 0..megabytes {
+        c.multicast(id(1), vec![7; 1 << 20].into()).unwrap();
+        c.settle();
+    }
+    c.slow = Some(id(3));
+    c.start(id(3));
+    let last = log_of(&c, id(1)).committed;
+    for _ in 0..100 {
+        c.run(1);
+        c.drain(id(3));
+        if log_of(&c, id(3)).persisted >= last {
+            return c;
+        }
+    }
+    panic!("it has not got the log");
+}
+
+fn log_of(c: &MemoryGroup, member: MemberId) -> &raft::RaftLog<Store> {
+    &c.servers[&member].node.as_ref().unwrap().raft.raft.raft_log
+}
+
+#[test]
+fn a_backlog_waits_on_disk_for_its_delivery() {
+    let mut c = with_backlog(100);
+    let log = log_of(&c, id(3));
+    assert!(!log.store.in_memory(log.applied + 1));
+    c.slow = None;
+    c.run_until("level", |c| c.level() && c.servers[&id(3)].app.seq == 100);
+}
+
+#[test]
+fn deliveries_wait_for_checkpoints_that_pile_up() {
+    let mut c = with_backlog(30);
+    let seq = c.servers[&id(3)].app.seq;
+    let large = vec![0; UNWRITTEN_CHECKPOINT_BYTES_MAX + 1];
+    let node = c.servers.get_mut(&id(3)).unwrap().node.as_mut().unwrap();
+    node.checkpoint(seq, Gid(seq), large.into(), None);
+    c.slow = None;
+    c.drain(id(3));
+    assert_eq!(c.servers[&id(3)].app.seq, seq);
+    c.settle();
+    assert_eq!((seq < 30, c.servers[&id(3)].app.seq), (true, 30));
 }

@@ -94,6 +94,8 @@ pub struct MemoryGroup {
     /// Minimum size of a checkpoint's state.
     pub state_bytes: usize,
     pub keep_bytes: u64,
+    /// This member gives outputs only for [`Self::drain`], and then only one round of them.
+    pub slow: Option<MemberId>,
     pub segment_bytes: u64,
     /// For each position, the message and the running hash after it.
     pub history: Vec<(MessageId, u64)>,
@@ -308,7 +310,9 @@ impl MemoryGroup {
     pub fn step(&mut self, id: MemberId, input: Input) {
         if let Some(node) = self.servers.get_mut(&id).and_then(|s| s.node.as_mut()) {
             node.step(input);
-            self.drain(id);
+            if self.slow != Some(id) {
+                self.drain(id);
+            }
         }
     }
 
@@ -500,6 +504,9 @@ impl MemoryGroup {
         let mut before = None;
         while before.replace(out.len()) != Some(out.len()) {
             node.drain(&mut out);
+            if self.slow == Some(id) {
+                break;
+            }
         }
         for output in out {
             match output {

@@ -107,6 +107,33 @@ fn round(frame: &Frame) -> Frame {
     Frame::decode(encoded(frame)).unwrap()
 }
 
+/// Its last field is optional, and so must not count as absent.
+#[test]
+fn a_checkpoint_that_is_cut_at_any_byte_is_refused() {
+    let checkpoint = Checkpoint {
+        index: 1,
+        term: 1,
+        skip: 7,
+        seq: 0,
+        gid: Gid(0),
+        next_member: 99,
+        members: Vec::new(),
+        guest: None,
+        seen: Vec::new(),
+        state: Bytes::from_static(&[0; 14]),
+        refers_to: Some(7),
+    };
+    let (record, mut bytes) = (
+        Record::Restore(checkpoint, HardState::default()),
+        Vec::new(),
+    );
+    record.encode(&mut bytes);
+    for length in 0..bytes.len() {
+        let cut = Bytes::copy_from_slice(&bytes[..length]);
+        assert!(Record::decode(record.kind(), cut).is_err(), "{length}");
+    }
+}
+
 proptest! {
     #[test]
     fn records_come_back(r in record()) {
