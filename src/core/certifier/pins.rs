@@ -15,7 +15,7 @@ use crate::changeset::header::{
 use crate::changeset::{Key, LockMode};
 use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, Incarnation, MemberId};
-use crate::limits::FOREIGN_COMMIT_MICROS;
+use crate::limits::{FOREIGN_COMMIT_MICROS, PINNED_KEYS_MAX};
 use crate::locks::key::Lock;
 use crate::writeset::database::existence;
 use crate::writeset::key::{
@@ -388,7 +388,12 @@ impl Pins {
             );
             pins.extend(keys.clone().chain([exists]).filter_map(|key| placed(&key)));
         }
-        if self.count + pins.len() > certifier.config.keys_max {
+        // With the summary, the history's bound only costs precision, so tests may shrink it.
+        let most = match certifier.summary {
+            Some(_) => PINNED_KEYS_MAX,
+            None => certifier.config.keys_max,
+        };
+        if self.count + pins.len() > most {
             return Err(Refusal::TooLarge);
         }
         let commits = matches!(step, Some(PinStep::Decide { commits: true, .. }));

@@ -1,16 +1,17 @@
 //! What is left of the entries that the bound on the history has pushed below the floor, while old
 //! transactions may still need them.
 //!
-//! An entry of a relation's key, or of a catalog's key in a schema change, stays as it is. All
-//! other entries of one relation and slot are merged. A key is compared with both kinds, so the
-//! choice between them decides only how precise a verdict is.
+//! An entry of a relation's key, of a catalog's key in a schema change, or of a reference to an
+//! object in a catalog, stays as it is. All other entries of one relation and slot are merged. A
+//! key is compared with both kinds, so the choice between them decides only how precise a verdict
+//! is.
 
 use super::index::Slot;
-use crate::changeset::Key;
+use crate::changeset::{Key, LockMode};
 use crate::codec::{Codec, fields};
 use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId};
 use crate::writeset::database::scoped_hash;
-use crate::writeset::key::KEY_RELATION;
+use crate::writeset::key::{KEY_LOCK_ONLY, KEY_RELATION};
 use std::collections::BTreeMap;
 
 /// Stands in a key for a relation that is not known.
@@ -30,7 +31,9 @@ pub struct Source {
 impl Source {
     /// Whether the entry of a key is never merged.
     pub(super) fn keeps_exact(self, key: &Key) -> bool {
-        key.flags & KEY_RELATION != 0 || self.is_schema && key.relation < FIRST_NORMAL_OID
+        let is_reference = key.mode == LockMode::KeyShare && key.flags & KEY_LOCK_ONLY != 0;
+        key.flags & KEY_RELATION != 0
+            || key.relation < FIRST_NORMAL_OID && (self.is_schema || is_reference)
     }
 }
 

@@ -8,17 +8,19 @@ use support::{group_with, options};
 const TABLES: &str = "DO $$ BEGIN
         EXECUTE (SELECT format('CREATE TABLE busy (%s); INSERT INTO busy SELECT %s FROM generate_series(1, 500) g',
             string_agg('c' || i || ' int4 UNIQUE', ','), string_agg('g', ',')) FROM generate_series(1, 30) i);
-        FOR i IN 0..12 LOOP
+        FOR i IN 0..13 LOOP
             EXECUTE format('CREATE TABLE t%s (id int4 PRIMARY KEY, v int4); INSERT INTO t%1$s VALUES (1, 1)', i);
         END LOOP;
     END $$;
     CREATE TABLE parent (id int4 PRIMARY KEY); INSERT INTO parent VALUES (1), (2);
     CREATE TABLE child (id int4 PRIMARY KEY REFERENCES parent);
-    CREATE TABLE counts (n int4); CREATE MATERIALIZED VIEW m AS TABLE t2;
+    CREATE ROLE leaver; CREATE TABLE counts (n int4); CREATE MATERIALIZED VIEW m AS TABLE t2;
     ALTER TABLE t3 ADD CONSTRAINT c CHECK (v > 0) NOT VALID";
 const KEYS_OF_BUSY: usize = 30 * 500;
 
-const JOBS: [&str; 9] = [
+const JOBS: [&str; 11] = [
+    "CREATE ROLE newcomer; CREATE INDEX ON t13 (v)",
+    "DROP ROLE leaver",
     "CREATE INDEX ON t0 (v); DELETE FROM parent WHERE id = 2",
     "ALTER TABLE t1 ALTER v TYPE int8",
     "REFRESH MATERIALIZED VIEW m",
@@ -53,6 +55,7 @@ fn only_a_conflict_fails_a_transaction_that_is_older_than_all_remembered_keys() 
     group.execute(1, &format!("{}; COMMIT", skew(10, 9)));
     group.execute(1, "COMMIT PREPARED 'p'");
     group.execute(1, "INSERT INTO child VALUES (1)");
+    group.execute(1, "SELECT lo_from_bytea(0, 'refers to its owner')");
 
     let mut client = group.client(1);
     let lock_all = "INSERT INTO counts SELECT count(*) FROM (SELECT FROM busy FOR KEY SHARE) s";
