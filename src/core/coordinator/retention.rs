@@ -10,6 +10,7 @@ use crate::codec::{fields, variants};
 use crate::gcs::{LogSize, Retention, TICK_MS};
 use crate::ids::{Gid, MemberId};
 use crate::limits::LOG_RESERVE_BYTES;
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -148,6 +149,8 @@ impl Holds {
         let ids = members.iter().map(|m| m.info.id);
         self.newest = ids.fold(self.newest, MemberId::max);
         let mut served = MemberId::default();
+        // Nothing tells which copy a newcomer has. So it ends the newest hold that may be its own.
+        self.holds.sort_by_key(|hold| Reverse(hold.gid));
         self.holds.retain_mut(|hold| {
             (hold.ticks, hold.known) = (hold.ticks + 1, hold.known.max(served));
             let has_log = |m: &MemberStats| m.role == Role::Applies && m.last_committed >= hold.gid;
@@ -162,6 +165,9 @@ impl Holds {
             };
             !is_over && hold.ticks < HOLD_TICKS
         });
+        for hold in &mut self.holds {
+            hold.known = hold.known.max(served);
+        }
         let is_due = |hold: &Hold| hold.ticks % STORE_TICKS == 1;
         self.holds.len() != before || self.holds.iter().any(is_due)
     }
@@ -277,8 +283,9 @@ mod tests {
         };
         members.push(member(3, Role::Applies, 0));
         assert_eq!(after(&members), Some(10));
+        // It may have the second copy.
         members[2].last_committed = Gid(99);
-        assert_eq!(after(&members), Some(20));
+        assert_eq!(after(&members), Some(10));
         members.push(member(4, Role::Applies, 99));
         assert_eq!(after(&members), Some(30));
         members[1].role = Role::Applies;
