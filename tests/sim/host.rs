@@ -9,7 +9,7 @@ use crate::server::{Server, lane};
 use crate::session::{Phase, Session};
 use crate::world::{Context, Happening};
 use bytes::Bytes;
-use pgr_core::coordinator::{Event, Outcome};
+use pgr_core::coordinator::{Event, Outcome, RecoveryAction};
 use pgr_core::gcs::egcs::Node;
 use pgr_core::gcs::egcs::disk::Disk;
 use pgr_core::gcs::egcs::log::Record;
@@ -17,7 +17,7 @@ use pgr_core::gcs::egcs::members::JoinReply;
 use pgr_core::gcs::egcs::reader::DiskReader;
 use pgr_core::gcs::egcs::{recover, segment, wire};
 use pgr_core::gcs::side::Side;
-use pgr_core::gcs::{self, Gcs, Input, NOT_IN_LOG, Output};
+use pgr_core::gcs::{self, Gcs, Input, Output, ReadError};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MessageId};
 use pgr_core::locks::frame::Frame;
@@ -147,7 +147,7 @@ impl Server {
                     ctx.check.locks.count("fragment before a checkpoint");
                     stored(&DiskReader::new(self.disk.clone(), GROUP, me), index, id)
                 });
-                let payload = payload.ok_or_else(|| format!("entry {index} {NOT_IN_LOG}"));
+                let payload = payload.ok_or(ReadError::NotInLog(index));
                 self.tell_coordinator(ctx, 999, Event::LogRead { seq, payload });
             }
             Effect::Answer(ticket, answer) => {
@@ -246,7 +246,9 @@ impl Server {
                     )
                 });
             }
-            Effect::Fail(reason, _) if ctx.scenario.may_outdate() && is_outdated(&reason) => {
+            Effect::Fail(reason, action)
+                if ctx.scenario.may_outdate() && is_outdated(&reason, action) =>
+            {
                 ctx.trace(|| format!("{me} failed: {reason}"));
                 ctx.outdated.push(self.site);
             }
@@ -487,10 +489,12 @@ impl Server {
 }
 
 /// The data lacks what the others' logs do not have any more.
-fn is_outdated(reason: &str) -> bool {
-    ["needs a new copy", "lagged beyond", NOT_IN_LOG]
-        .iter()
-        .any(|words| reason.contains(words))
+fn is_outdated(reason: &str, action: RecoveryAction) -> bool {
+    let says = |words| reason.contains(words);
+    match action {
+        RecoveryAction::Resync => says("needs a new copy") || says("is not in the group log"),
+        _ => says("lagged beyond"),
+    }
 }
 
 /// A message in the entry with this index, as the disk has it.

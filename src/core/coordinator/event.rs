@@ -300,7 +300,7 @@ pub enum Event {
         /// Position of the delivery.
         seq: u64,
         /// The payload as it was delivered, or the error.
-        payload: Result<Bytes, String>,
+        payload: Result<Bytes, gcs::ReadError>,
     },
     /// [`gcs::TICK_MS`] has passed.
     Tick,

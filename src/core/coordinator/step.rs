@@ -15,7 +15,7 @@ use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
 use crate::bounds;
-use crate::gcs::{MemberInfo, NOT_IN_LOG, View};
+use crate::gcs::{MemberInfo, ReadError, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::mode::Release;
@@ -451,7 +451,7 @@ impl Coordinator {
         self.in_flight.committed(now.committed);
     }
 
-    fn log_read(&mut self, seq: u64, payload: Result<Bytes, String>, out: &mut Vec<Effect>) {
+    fn log_read(&mut self, seq: u64, payload: Result<Bytes, ReadError>, out: &mut Vec<Effect>) {
         match payload.map(|payload| message::parse(&payload)) {
             Ok(Ok(Message::Changeset(_, changeset))) => self.dispatch.loaded(seq, changeset),
             Ok(Ok(Message::Fragment(report, _, fragment))) => {
@@ -466,7 +466,7 @@ impl Coordinator {
             ),
             Err(error) => self.fail_until(
                 // A fragment from before the checkpoint is gone if the log was cut for its size.
-                match seq <= self.restored_seq && error.contains(NOT_IN_LOG) {
+                match seq <= self.restored_seq && matches!(error, ReadError::NotInLog(_)) {
                     true => RecoveryAction::Resync,
                     false => RecoveryAction::Time,
                 },

@@ -202,8 +202,29 @@ pub struct Position {
     pub term: u64,
 }
 
-/// Ends the text of an error if an entry can't be read, because the log has been cut after it.
-pub const NOT_IN_LOG: &str = "is not in the group log";
+/// Why a delivered message can't be read again.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ReadError {
+    /// The log has been cut after the entry with this index.
+    NotInLog(u64),
+    /// Any other error, as text.
+    Other(String),
+}
+
+impl std::fmt::Display for ReadError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            ReadError::NotInLog(index) => write!(f, "entry {index} is not in the group log"),
+            ReadError::Other(text) => f.write_str(text),
+        }
+    }
+}
+
+impl From<std::io::Error> for ReadError {
+    fn from(error: std::io::Error) -> ReadError {
+        ReadError::Other(error.to_string())
+    }
+}
 
 /// How much of the log is kept for other servers. It is cut at the last checkpoint before that.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -237,7 +237,7 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
         let begun = Instant::now();
         loop {
             if let Some((seq, index, id)) = self.reads.pop_front() {
-                let payload = self.reread.read(index, id).map_err(|e| e.to_string());
+                let payload = self.reread.read(index, id);
                 self.events
                     .push_back(coordinator::Event::LogRead { seq, payload }.into());
             }

@@ -1,7 +1,7 @@
 //! Reads delivered messages from the group log again. These are changesets that waited for a helper
 //! and had no room in memory.
 
-use crate::gcs::NOT_IN_LOG;
+use crate::gcs::ReadError;
 use crate::gcs::egcs::disk::FileDisk;
 use crate::gcs::egcs::log::{EntryKind, Record};
 use crate::gcs::egcs::reader::{DiskReader, RecordPosition};
@@ -50,7 +50,7 @@ impl Reread {
     ///
     /// # Errors
     /// If the payload can't be read, or the log no longer contains it.
-    pub fn read(&mut self, index: u64, id: MessageId) -> io::Result<Bytes> {
+    pub fn read(&mut self, index: u64, id: MessageId) -> Result<Bytes, ReadError> {
         // This may be an outdated version of the entry. That is harmless: either it lacks the
         // message, or the message is the same.
         if let Some(data) = self.known(index)
@@ -60,7 +60,7 @@ impl Reread {
         }
         let data = self.entry(index)?;
         find(&data, id)?.ok_or_else(|| {
-            io::Error::other(format!(
+            ReadError::Other(format!(
                 "entry {index} of the group log has no message {id}"
             ))
         })
@@ -83,7 +83,7 @@ impl Reread {
         Some(entry.data)
     }
 
-    fn entry(&mut self, index: u64) -> io::Result<Bytes> {
+    fn entry(&mut self, index: u64) -> Result<Bytes, ReadError> {
         self.recent.clear();
         let headers = self.reader.headers()?;
         // A delivered entry is final, so it is the newest one with its index.
@@ -93,8 +93,7 @@ impl Reread {
                 return Ok(data.clone());
             }
         }
-        let what = format!("entry {index} {NOT_IN_LOG}");
-        Err(io::Error::new(io::ErrorKind::NotFound, what))
+        Err(ReadError::NotInLog(index))
     }
 
     fn batches(&mut self, header: &Header) -> io::Result<BTreeMap<u64, Bytes>> {
