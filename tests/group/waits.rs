@@ -136,7 +136,6 @@ fn a_waiter_that_is_terminated_gets_no_lock_while_it_drops_its_temporary_tables(
     let update = "UPDATE t SET v = v + 1";
     // Member 1 is the home, and grants to its own sessions in another way.
     for member in [1, 2] {
-        let server = group.member(member).expect("member");
         let (mut holder, mut waiter, mut reader) =
             (group.client(3), group.client(member), group.client(member));
         let run = |client: &mut Client, sql: &str| client.batch_execute(sql).expect(sql);
@@ -144,12 +143,7 @@ fn a_waiter_that_is_terminated_gets_no_lock_while_it_drops_its_temporary_tables(
         let who = "SELECT pg_backend_pid(), pg_my_temp_schema()::regnamespace::text";
         let row = waiter.query_one(who, &[]).expect("a row");
         let (pid, schema): (i32, String) = (row.get(0), row.get(1));
-        let waits_for = |event: &str| {
-            let sql = format!(
-                "SELECT count(*) FROM pg_stat_activity WHERE pid = {pid} AND wait_event = '{event}'"
-            );
-            group.await_value(server, &sql, 1);
-        };
+        let waits_for = |event| assert_eq!(await_waiting(&group, member, event), pid);
         run(&mut reader, &format!("BEGIN; LOCK {schema}.mine"));
         run(&mut holder, &format!("BEGIN; {update}"));
         let waiting = std::thread::spawn(move || waiter.batch_execute(update));

@@ -38,7 +38,7 @@ pub fn transaction_ended() {
     // A FATAL error leaves a question open, and the removal of temporary tables aborts the
     // transaction before `leave` is called. Nobody would release what is granted in between.
     if backend::is_exiting() && TAKES_PART.get() == Some(true) {
-        with_table(|table| table.set_asking(me(), 0));
+        withdraw_question();
     }
     with(|s| {
         s.give_back_prefetched();
@@ -53,6 +53,10 @@ pub fn transaction_ended() {
     if cfg!(debug_assertions) && TAKES_PART.get() == Some(true) {
         audit::transaction_ended(!has_returned);
     }
+}
+
+fn withdraw_question() {
+    with_table(|table| table.set_asking(me(), 0));
 }
 
 /// Gives the locks of a released subtransaction to its parent.
@@ -105,7 +109,7 @@ pub fn leave() {
         slot().pid.store(0, Ordering::SeqCst);
         return;
     }
-    with_table(|table| table.set_asking(me(), 0));
+    withdraw_question();
     transaction_ended();
     with(|s| s.objects.clone())
         .into_iter()

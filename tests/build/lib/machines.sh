@@ -130,13 +130,12 @@ eventually() { # command…
 	return 1
 }
 ask() { on "$1" psql -XAt -h localhost -U postgres app -c "$2" 2>>"$work/log"; }
-kill_all() { # machine
-	local pid log excused=()
-	for log in "$homes/$1"/*log; do has_vanished "$log" || excused+=("$log"); done
+kill_processes() { # machine
+	local pid
 	for pid in $(ip netns pids "$net$1"); do kill -KILL "$pid" 2>/dev/null || true; done
 	until [ -z "$(ip netns pids "$net$1")" ]; do sleep 0.1; done
-	for log in "${excused[@]}"; do was_killed "$log"; done
 }
+kill_all() { kills_servers kill_processes "$1" "$homes/$1"/*log; } # machine
 lose() { # machine; with all that it has
 	kill_all "$1"
 	keep_log "$homes/$1/log"

@@ -43,6 +43,13 @@ has_vanished() { # log
 	last=$(grep -saE 'LOG:  starting PostgreSQL|database system is shut down|of this server were killed' "$1" | tail -n 1) || true
 	[[ $last =~ \[([0-9]+)\].*starting ]] && [ ! -d "/proc/${BASH_REMATCH[1]}" ]
 }
+# Runs a command that kills servers, and tells the judge of those that were still alive.
+kills_servers() { # command, machine, log…
+	local log alive=()
+	for log in "${@:3}"; do has_vanished "$log" || alive+=("$log"); done
+	"$1" "$2" || return
+	for log in "${alive[@]}"; do was_killed "$log"; done
+}
 # Keeps a log and its declarations for the judge, before it is emptied or removed.
 keep_log() { # log
 	local name=${1%/log} kept
