@@ -1,8 +1,9 @@
 //! Computes the digest of a table's rows, or of a piece of them.
 //!
 //! Members store rows in different places, so a piece is a run of rows in the order of a key: the
-//! primary key, or a unique constraint without nulls. All members have the same constraints at one
-//! GID, which is not true of indexes.
+//! primary key, or a unique constraint without nulls. A deferrable one may have duplicates, between
+//! which a piece would end by their places. All members have the same constraints at one GID, which
+//! is not true of indexes.
 
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{query, shmem, transaction};
@@ -10,6 +11,7 @@ use pgr_core::coordinator::row_check::{DAMAGED, UNKNOWN};
 use pgr_core::mode::Release;
 use pgr_core::row::piece::Piece;
 use pgr_core::row::text::{self, Columns};
+use pgr_core::writeset::hash::Digest;
 
 /// The types of keys whose order and text are the same on all members. So are those of enums.
 const KEY_TYPES: &str = "{bool,bpchar,bytea,date,inet,int2,int4,int8,numeric,oid,text,time,timestamp,timestamptz,uuid,varchar}";
@@ -48,7 +50,7 @@ impl Read {
 struct Key {
     /// Their names in a table that is called `t`.
     columns: String,
-    /// Their values in an array of text that is called `k`.
+    /// Their values in an array of text that is called `k`, each with the collation of its column.
     values: String,
     /// The columns under the names `k1`, `k2` and so on.
     renamed: String,
@@ -64,9 +66,11 @@ impl Key {
     fn of(relation: u32) -> Result<Option<Key>> {
         let list = |item: &str| {
             query::first(&format!(
-                "SELECT string_agg(format('{item}', a.attname, k.n, format_type(b.oid, -1)), ', ' ORDER BY k.n)
+                "SELECT string_agg(format('{item}', a.attname, k.n, format_type(b.oid, -1),
+                     ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY k.n)
                  FROM pg_constraint c, unnest(c.conkey) WITH ORDINALITY k (attnum, n), pg_attribute a, pg_type y, pg_type b
-                 WHERE c.conrelid = {relation} AND c.contype IN ('p', 'u') AND (a.attrelid, a.attnum) = (c.conrelid, k.attnum)
+                 WHERE c.conrelid = {relation} AND c.contype IN ('p', 'u') AND NOT c.condeferrable
+                 AND (a.attrelid, a.attnum) = (c.conrelid, k.attnum)
                  AND y.oid = a.atttypid AND b.oid = CASE y.typtype WHEN 'd' THEN y.typbasetype ELSE y.oid END
                  GROUP BY c.contype, c.conkey, c.oid
                  HAVING bool_and((b.oid = ANY ('{KEY_TYPES}'::regtype[]) OR y.typtype = 'e') AND a.attnotnull AND NOT EXISTS (
@@ -79,12 +83,18 @@ impl Key {
         };
         Ok(Some(Key {
             columns,
-            values: list("(SELECT k[%2$s]::%3$s FROM start)")?.unwrap_or_default(),
+            values: list("(SELECT k[%2$s]::%3$s FROM start)%4$s")?.unwrap_or_default(),
             renamed: list("t.%1$I AS k%2$s")?.unwrap_or_default(),
             texts: list("t.k%2$s::text")?.unwrap_or_default(),
             backwards: list("t.k%2$s DESC")?.unwrap_or_default(),
             others: list("u.%1$I")?.unwrap_or_default(),
         }))
+    }
+
+    /// Hexadecimal digits that differ for keys with another order. Each position begins with them.
+    fn mark(&self) -> String {
+        let digest = Digest::new().bytes(self.columns.as_bytes());
+        format!("{:016x}", digest.bytes(self.values.as_bytes()).finish())
     }
 
     /// Queries for WITH. The one that is called `piece` has the key and the `hash` of each row.
@@ -99,9 +109,12 @@ impl Key {
             0 => "ALL".into(),
             rows => rows.to_string(),
         };
-        let (start, condition) = match String::from_utf8_lossy(&piece.after) {
-            after if after.is_empty() => (String::new(), String::new()),
-            after => (
+        // If the table has got another key since the last piece, its rows begin anew.
+        let (start, condition) = match String::from_utf8_lossy(&piece.after)
+            .strip_prefix(&self.mark())
+        {
+            None => (String::new(), String::new()),
+            Some(after) => (
                 format!(
                     "start (k) AS (SELECT convert_from(decode('{after}', 'hex'), getdatabaseencoding())::text[]),"
                 ),
@@ -198,7 +211,8 @@ pub(super) fn read(piece: &Piece) -> Result<Read> {
     let answer = query::first_of(&sql, Some(relation))?.unwrap_or_default();
     let mut words = answer.split(' ');
     let digest = words.next().and_then(|word| word.parse::<i64>().ok());
-    let last_key = words.next().map(|key| key.as_bytes().to_vec());
+    let last_key = key.as_ref().zip(words.next());
+    let last_key = last_key.map(|(key, last)| (key.mark() + last).into_bytes());
     if let Some(key) = key {
         key.check_pages(&name, piece, last_key.is_none())?;
     }

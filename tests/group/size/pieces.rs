@@ -102,6 +102,64 @@ fn rows_that_the_primary_key_lacks_are_found() {
     assert!(incidents::read(&second.log).contains("lacks the row at"));
 }
 
+/// A group in which one row of `t` differs on member 2, and is compared from now on.
+fn damaged(name: &str, init: &str, row: &str) -> TestGroup {
+    let group = group_of(name, 2, init);
+    let damage = format!("UPDATE t SET v = 1 WHERE {row}");
+    group.outside_of_group(2, || group.execute(2, &damage));
+    set_interval(&group, "1s");
+    group
+}
+
+/// The first result for `t`.
+fn was_equal(group: &TestGroup) -> bool {
+    let mut client = group.client(1);
+    let sql = "SELECT was_equal FROM pg_stat_replication_comparisons WHERE relname = 't'";
+    wait_for(TIMEOUT, || client.query_one(sql, &[]).expect(sql).get(0)).expect("a result")
+}
+
+#[test]
+fn pieces_follow_the_collation_of_their_key() {
+    // By their bytes, the rows of the second piece would come before those of the first.
+    let init = r#"CREATE TABLE t (name text COLLATE "en-x-icu" PRIMARY KEY, v int4) WITH (fillfactor = 10);
+        INSERT INTO t SELECT CASE WHEN i <= 15000 THEN 'adam' ELSE 'Bob' END || i, 0 FROM generate_series(1, 45000) i; ANALYZE t"#;
+    assert!(!was_equal(&damaged(
+        "size-collation",
+        init,
+        "name = 'Bob40000'"
+    )));
+}
+
+#[test]
+fn a_table_that_gets_another_key_between_two_pieces_begins_anew() {
+    let init = "CREATE TABLE t (id int4 NOT NULL, code int4 NOT NULL UNIQUE, v int4) WITH (fillfactor = 10);
+        INSERT INTO t SELECT i, 1000000 + i, 0 FROM generate_series(1, 45000) i; ANALYZE t";
+    let group = damaged("size-new-key", init, "id = 45000");
+    let first = group.member(1).expect("member");
+    let is_asked = || {
+        Progress::read(&first.data)?
+            .asked
+            .filter(|(_, piece)| piece.rows > 0)
+    };
+    wait_for(TIMEOUT, is_asked).expect("a piece");
+    group.execute(1, "ALTER TABLE t ADD PRIMARY KEY (id)");
+    assert!(!was_equal(&group));
+}
+
+#[test]
+fn a_key_that_may_have_duplicates_ends_no_piece() {
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY DEFERRABLE, v int4) WITH (fillfactor = 10);
+        INSERT INTO t SELECT i, 0 FROM generate_series(1, 45000) i WHERE i <> 10000; ANALYZE t";
+    let group = group_of("size-deferrable", 2, init);
+    // The members have the same rows, in another order.
+    for (number, values) in [(1, "(10000, 1), (10000, 2)"), (2, "(10000, 2), (10000, 1)")] {
+        let sql = format!("SET session_replication_role = replica; INSERT INTO t VALUES {values}");
+        group.outside_of_group(number, || group.execute(number, &sql));
+    }
+    set_interval(&group, "1s");
+    assert!(was_equal(&group));
+}
+
 #[test]
 fn a_unique_constraint_without_nulls_serves_as_a_key() {
     // The first two constraints can't: one has nulls, and the other may have.
@@ -113,8 +171,8 @@ fn a_unique_constraint_without_nulls_serves_as_a_key() {
     set_interval(&group, "1s");
     let second = group.member(2).expect("member");
     let after = || Some(Progress::read(&second.data)?.asked?.1.after).filter(|key| !key.is_empty());
-    // In hexadecimal digits, the key begins with `{right`.
-    assert!(wait_for(TIMEOUT, after).is_some_and(|key| key.starts_with(b"7b7269676874")));
+    // After the mark of the key come the hexadecimal digits of `{right`.
+    assert!(wait_for(TIMEOUT, after).is_some_and(|key| key[16..].starts_with(b"7b7269676874")));
     group.await_own(second, &format!("{RESULTS} AND was_equal"), 1);
 }
 
