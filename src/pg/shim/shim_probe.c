@@ -2,12 +2,14 @@
  * Searches an index of any kind for the entry that a given row would have.
  *
  * A probe may return other rows, and may miss the row.  So it needs only an
- * operator that usually holds between a value and itself.  It runs no code of
- * a user: the index must be inert, and its expressions plain.
+ * operator that usually holds between a value and itself.  Like an insertion,
+ * it calls the operator class.  It runs no other code of a user, so the
+ * expressions of the index must be plain.
  */
 #include "shim_guess.h"
 
 #include "access/relscan.h"
+#include "access/transam.h"
 #include "catalog/index.h"
 #include "catalog/pg_amop.h"
 #include "executor/executor.h"
@@ -71,7 +73,7 @@ probe_new(Relation heap, Relation index)
 	IndexInfo  *info;
 	PgrProbe   *probe;
 
-	if (!pgr_is_inert_index(index))
+	if (index->rd_rel->relam >= FirstNormalObjectId)
 		return NULL;
 	info = BuildIndexInfo(index);
 	if (!pgr_make_plain(&info->ii_Expressions))

@@ -67,6 +67,8 @@ fn an_index_of_any_kind_spares_the_scan() {
         ),
         ("md5(g::text)", "USING gin (v gin_trgm_ops)"),
         ("int4range(g, g + 2)", "USING gist (v)"),
+        ("int4multirange(int4range(g, g + 2))", "USING gist (v)"),
+        ("span(g, g + 2)", "USING gist (v)"),
         ("point(g, 1)", "USING gist (v)"),
         ("'n' || g", "USING spgist (v)"),
         (
@@ -74,7 +76,7 @@ fn an_index_of_any_kind_spares_the_scan() {
             "USING brin (id) WITH (pages_per_range = 1)",
         ),
     ];
-    let mut init = "CREATE EXTENSION pg_trgm;
+    let mut init = "CREATE EXTENSION pg_trgm; CREATE TYPE span AS RANGE (subtype = float8);
         CREATE FUNCTION is_open(n int4) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n < 100; END';"
         .to_owned();
     let names = Vec::from_iter((0..kinds.len()).map(|nth| format!("t{nth}")));
