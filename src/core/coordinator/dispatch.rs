@@ -36,6 +36,10 @@ use crate::shmem::imsg::run;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
+/// A delivered changeset keeps its whole frame or segment in memory. So only the first ones of the
+/// queue stay as they came, and further ones are copied.
+pub(super) const SHARING_MAX: usize = 8;
+
 /// A certified changeset that a helper must commit.
 #[derive(Clone, Debug)]
 pub struct Work {
@@ -215,6 +219,11 @@ impl Dispatch {
             };
             self.unread += 1;
         }
+        if let Payload::Memory(bytes) = &mut work.payload
+            && self.queue.len() >= SHARING_MAX
+        {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
         self.enqueue(gid, work);
     }
 
@@ -241,7 +250,7 @@ impl Dispatch {
         };
         if let Some(work) = self.queue.get_mut(gid) {
             self.bytes += changeset.len();
-            work.payload = Payload::Memory(changeset);
+            work.payload = Payload::Memory(Bytes::copy_from_slice(&changeset));
         }
     }
 

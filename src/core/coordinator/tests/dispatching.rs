@@ -3,13 +3,15 @@
 use super::bench::*;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::changeset::{Key, LockMode};
+use crate::coordinator::dispatch::SHARING_MAX;
 use crate::coordinator::message::Report;
 use crate::coordinator::testing::changeset;
 use crate::coordinator::{Effect, Event, Failure, GcsCommand, GroupParameters};
 use crate::gcs;
 use crate::group_state::GroupState;
-use crate::ids::{Gid, Incarnation};
+use crate::ids::{Gid, Incarnation, MessageId};
 use crate::limits::{HELPER_ATTEMPTS_MAX, PAUSE_DOUBLINGS, POOL_BLOCK_BYTES};
+use bytes::Bytes;
 
 #[test]
 fn work_goes_out_in_gid_order_and_helper_0_is_spared() {
@@ -239,6 +241,29 @@ fn small_changesets_of_the_log_are_read_while_helpers_are_busy() {
         b.applies(),
         (5..9).map(|gid| (2, gid, 0)).collect::<Vec<_>>()
     );
+}
+
+#[test]
+fn a_long_queue_keeps_no_more_memory_than_it_counts() {
+    let mut b = Bench::new(config(0));
+    b.gcs(gcs::Event::View(two_voters(0)));
+    let is_kept = |number: u64| {
+        let changeset = writes(OTHER, Incarnation(1), 0, 100 + number, 0);
+        let message = crate::coordinator::message::changeset(Report::default(), changeset.into());
+        let frame = Bytes::from(message.joined().to_vec());
+        let id = MessageId {
+            member: OTHER,
+            incarnation: Incarnation(1),
+            number,
+        };
+        b.deliver(id, frame.clone());
+        !frame.is_unique()
+    };
+    assert_eq!(
+        (1..=50).map(is_kept).filter(|kept| *kept).count(),
+        SHARING_MAX
+    );
+    assert_eq!(b.core.stats().apply_queue, 50);
 }
 
 /// Answers a read of the log at this position, where GID `seq` writes the row.
