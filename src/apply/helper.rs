@@ -38,12 +38,8 @@ const LACK_TIMEOUT: Duration = Duration::from_secs(60);
 /// between two reports, so a busy helper seldom has to force one.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
-/// Main function of helper `number`. Number 0 is reserved for the next GID to commit.
-pub fn main(number: u32) -> Result<()> {
-    let wanted = pg::databases::of_worker();
-    let Some(database) = choose_database(number, wanted)? else {
-        return Ok(());
-    };
+/// Enters the database. Returns false if the helper belongs in another one.
+fn enter(number: u32, database: u32) -> Result<bool> {
     let own = shmem::shared().slot(shmem::my_slot());
     own.helper_pid.store(std::process::id(), Ordering::SeqCst);
     backend::start_helper(database)?;
@@ -66,11 +62,27 @@ pub fn main(number: u32) -> Result<()> {
         system_views::serve_postgres()?;
         transaction::commit()?;
         if Some(database) != databases::any() {
-            return Ok(());
+            return Ok(false);
         }
         inherited::remove()?;
         rebuild::go_on_after_start(prepared::take_copied()?)?;
         system_views::look()?;
+    }
+    Ok(true)
+}
+
+/// Main function of helper `number`. Number 0 is reserved for the next GID to commit.
+pub fn main(number: u32) -> Result<()> {
+    let wanted = pg::databases::of_worker();
+    let Some(database) = choose_database(number, wanted)? else {
+        return Ok(());
+    };
+    match enter(number, database) {
+        Ok(true) => {}
+        // Another helper has needed one of its locks, such as that of the database. The coordinator
+        // starts this one again.
+        Err(error) if error.sqlstate() == "40001" && abort_request::is_made() => return Ok(()),
+        other => return other.map(drop),
     }
     crash_mark::attach(number)?;
     let crashes = Crashes::read(Path::new(shmem::DATA_DIR), shmem::order().shown())
