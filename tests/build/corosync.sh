@@ -45,7 +45,9 @@ daemon() { # machine
 		}
 	CONF
 	# shellcheck disable=SC2016
-	ip netns exec "$net$1" unshare --mount bash -c 'mount --bind "$0" /run && exec corosync -c "$0/corosync.conf"' "$home/corosync" >>"$work/log" 2>&1
+	ip netns exec "$net$1" unshare --mount bash -c 'mount --bind "$0" /run && exec corosync -c "$0/corosync.conf"' "$home/corosync" >>"$work/log" 2>&1 &&
+		# It detaches before it listens. A server that starts in between fails, and tries again.
+		eventually logged ip netns exec "$net$1" corosync-cpgtool
 }
 end_daemon() { # machine
 	local pid

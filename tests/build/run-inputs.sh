@@ -67,7 +67,7 @@ unreaped() {
 	is_alone() { [ "$(ip netns pids "${net}b" | wc -l)" -eq 1 ]; }
 	is_missed() { ! logs_are_calm && grep -q 'the server is gone' "$work/log"; }
 	gets_ready b && kill -KILL "$(head -n 1 "${data_of[b]}/postmaster.pid")" && at_last is_alone &&
-		is_missed && was_killed "$homes/b/log" && parent=$(ip netns pids "${net}b") && boot b && gets_ready b && kill "$parent"
+		kills_servers true b "$homes/b/log" && is_missed && was_killed "$homes/b/log" && parent=$(ip netns pids "${net}b") && boot b && gets_ready b && kill "$parent"
 }
 step "a killed server that nobody has reaped is not in the way" logged unreaped
 # Recovery stands still while it opens this file.

@@ -36,8 +36,6 @@ signal() { # signal, machine; to pgr alone
 is_off() { [ -z "$(ip netns pids "$net$1")" ]; }
 has_ended() { at_last is_off "$1" && wait "${job_of[$1]}"; }
 halt() { signal TERM "$1" && has_ended "$1"; }
-kill_some() { ip netns pids "$net$1" | xargs -r kill -KILL 2>/dev/null; is_off "$1"; }
-switch_off() { at_last kill_some "$1"; }
 crash() { kills_servers switch_off "$1" "$homes/$1/log" && rm -f "$homes/$1"/{tmp,run}/.s.PGSQL.*; } # machine
 wipe() { crash "$1" && find "${data_of[$1]}" -mindepth 1 -delete; }
 says() { at_last grep -qE -- "$2" "$homes/$1/log"; } # machine, expression

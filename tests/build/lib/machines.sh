@@ -130,12 +130,7 @@ eventually() { # command…
 	return 1
 }
 ask() { on "$1" psql -XAt -h localhost -U postgres app -c "$2" 2>>"$work/log"; }
-kill_processes() { # machine
-	local pid
-	for pid in $(ip netns pids "$net$1"); do kill -KILL "$pid" 2>/dev/null || true; done
-	until [ -z "$(ip netns pids "$net$1")" ]; do sleep 0.1; done
-}
-kill_all() { kills_servers kill_processes "$1" "$homes/$1"/*log; } # machine
+kill_all() { kills_servers switch_off "$1" "$homes/$1"/*log; } # machine
 lose() { # machine; with all that it has
 	kill_all "$1"
 	keep_log "$homes/$1/log"

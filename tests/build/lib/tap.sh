@@ -41,8 +41,16 @@ was_killed() { # log
 has_vanished() { # log
 	local last
 	last=$(grep -saE 'LOG:  starting PostgreSQL|database system is shut down|of this server were killed' "$1" | tail -n 1) || true
-	[[ $last =~ \[([0-9]+)\].*starting ]] && [ ! -d "/proc/${BASH_REMATCH[1]}" ]
+	[[ $last =~ \[([0-9]+)\].*starting ]] && ! grep -qsE '^State:\s+[^ZX[:space:]]' "/proc/${BASH_REMATCH[1]}/status"
 }
+# Kills all processes of a network namespace. They stand still first, so that none sees another one die.
+kill_namespace() { # name
+	local signal
+	for signal in STOP KILL; do ip netns pids "$1" | xargs -r kill -"$signal" 2>/dev/null || true; done
+	[ -z "$(ip netns pids "$1")" ]
+}
+# shellcheck disable=SC2154  # A test with machines sets it.
+switch_off() { at_last kill_namespace "$net$1"; } # machine
 # Runs a command that kills servers, and tells the judge of those that were still alive.
 kills_servers() { # command, machine, log…
 	local log alive=()
