@@ -142,6 +142,12 @@ fn an_index_that_cannot_be_built_stays_invalid_everywhere() {
     assert_eq!(error.code(), Some(&SqlState::DIVISION_BY_ZERO), "{error:?}");
     let repair = "BEGIN; DELETE FROM t WHERE v = 0; ROLLBACK; UPDATE t SET v = id WHERE v = 0";
     client.batch_execute(repair).expect(repair);
+    // As on one server, a build also computes the entries of rows that some snapshot still shows.
+    let old = "SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_xmin IS NOT NULL AND pid <> pg_backend_pid()";
+    group.wait_in_step(TIMEOUT).expect("in step");
+    for member in group.running() {
+        group.await_own(member, old, 0);
+    }
     let mend = "REINDEX INDEX t_inverse";
     client.batch_execute(mend).expect(mend);
     await_valid(&group, "t_inverse", 1);

@@ -4,9 +4,11 @@ use super::{assert_bystanders_go_on, await_any, code, connect, crash, go_on, num
 use super::{session, stop_at, watcher, whole};
 use postgres::Error;
 use std::path::PathBuf;
-use support::TestGroup;
+use support::{TIMEOUT, TestGroup};
 
 const POINT: &str = "replication-template-copy";
+const ALL_ONLINE: &str =
+    "SELECT (count(*) = 3)::int4 FROM pg_stat_replication_health WHERE state = 'online'";
 const OID: u32 = 70_000;
 const ROWS: i64 = 12_000;
 
@@ -18,6 +20,9 @@ fn with_model(name: &str) -> TestGroup {
         INSERT INTO t (v) SELECT repeat('x', 250) FROM generate_series(1, {ROWS})"
     );
     run(&mut connect(&group, 1, "model"), &fill);
+    // CREATE DATABASE does not wait for a member that lags.
+    group.wait_in_step(TIMEOUT).expect("in step");
+    await_any(&mut group.client(1), ALL_ONLINE);
     group
 }
 

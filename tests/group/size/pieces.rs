@@ -3,6 +3,7 @@
 use super::value;
 use local_group::server::{StopMode, wait_for};
 use pgr_core::datadir::comparisons::Progress;
+use std::time::Duration;
 use support::{COUNTS_GIDS, TIMEOUT, TestGroup, group_with, incidents, options};
 
 /// Its key has text that needs quotes, and its rows take more pages than are read at once. Its
@@ -19,6 +20,16 @@ const KEYLESS: &str = "CREATE EXTENSION injection_points;
     CREATE TABLE t (id int4, note text) WITH (autovacuum_enabled = off);
     INSERT INTO t SELECT i, repeat('x', 900) FROM generate_series(1, 20000) i; DELETE FROM t WHERE id % 2 = 0";
 const ONE_SNAPSHOT: &str = "reading it with one snapshot";
+
+/// A pass rests 33 times as long as it reads, and a busy machine reads slowly.
+const PASS_TIMEOUT: Duration = TIMEOUT.saturating_mul(5);
+
+/// Waits until a member shows so many results that meet a condition.
+fn await_results(group: &TestGroup, member: usize, condition: &str, wanted: i64) {
+    let (mut watcher, sql) = (group.watcher(member), format!("{RESULTS} AND {condition}"));
+    let is_there = || (watcher.query_one(&sql, &[]).ok()?.get::<_, i64>(0) == wanted).then_some(());
+    wait_for(PASS_TIMEOUT, is_there).expect(&sql);
+}
 
 fn group(name: &str, members: usize) -> TestGroup {
     group_of(name, members, TABLE)
@@ -56,16 +67,16 @@ fn a_new_leader_goes_on_in_the_middle_of_a_table() {
             .asked
             .filter(|(_, p)| !p.after.is_empty())
     };
-    wait_for(TIMEOUT, is_in_middle).expect("a second piece");
+    wait_for(PASS_TIMEOUT, is_in_middle).expect("a second piece");
     // No other pass begins in the time of this test.
     set_interval(&group, "1h");
     group.execute(1, "ALTER DATABASE app SET LEADER NUMBER 2");
-    let recent = "AND was_equal AND last_compared BETWEEN now() - interval '10 min' AND now()";
+    let recent = "was_equal AND last_compared BETWEEN now() - interval '10 min' AND now()";
     for member in group.running() {
-        group.await_own(member, &format!("{RESULTS} {recent}"), 2);
+        await_results(&group, member.number, recent, 2);
     }
     let has_ended = || incidents::read(&second.log).find("have compared their tables");
-    wait_for(TIMEOUT, has_ended).expect("the new leader ends the pass");
+    wait_for(PASS_TIMEOUT, has_ended).expect("the new leader ends the pass");
 }
 
 #[test]
@@ -74,8 +85,7 @@ fn a_difference_in_the_last_piece_is_found() {
     let last = r#"UPDATE t SET v = 1 WHERE ("a b", id) = (SELECT "a b", id FROM t ORDER BY 1 DESC, 2 DESC LIMIT 1)"#;
     group.outside_of_group(2, || group.execute(2, last));
     set_interval(&group, "1s");
-    let differs = format!("{RESULTS} AND was_equal = (relname = 'small')");
-    group.await_own(group.member(1).expect("member"), &differs, 2);
+    await_results(&group, 1, "was_equal = (relname = 'small')", 2);
 }
 
 #[test]
@@ -97,8 +107,7 @@ fn rows_that_the_primary_key_lacks_are_found() {
     std::fs::write(&path, before).expect("write");
     group.start(2);
     set_interval(&group, "1s");
-    let differs = format!("{RESULTS} AND was_equal = (relname = 'small')");
-    group.await_own(group.member(1).expect("member"), &differs, 2);
+    await_results(&group, 1, "was_equal = (relname = 'small')", 2);
     assert!(incidents::read(&second.log).contains("lacks the row at"));
 }
 
@@ -115,7 +124,10 @@ fn damaged(name: &str, init: &str, row: &str) -> TestGroup {
 fn was_equal(group: &TestGroup) -> bool {
     let mut client = group.client(1);
     let sql = "SELECT was_equal FROM pg_stat_replication_comparisons WHERE relname = 't'";
-    wait_for(TIMEOUT, || client.query_one(sql, &[]).expect(sql).get(0)).expect("a result")
+    wait_for(PASS_TIMEOUT, || {
+        client.query_one(sql, &[]).expect(sql).get(0)
+    })
+    .expect("a result")
 }
 
 #[test]
@@ -141,7 +153,7 @@ fn a_table_that_gets_another_key_between_two_pieces_begins_anew() {
             .asked
             .filter(|(_, piece)| piece.rows > 0)
     };
-    wait_for(TIMEOUT, is_asked).expect("a piece");
+    wait_for(PASS_TIMEOUT, is_asked).expect("a piece");
     group.execute(1, "ALTER TABLE t ADD PRIMARY KEY (id)");
     assert!(!was_equal(&group));
 }
@@ -172,8 +184,10 @@ fn a_unique_constraint_without_nulls_serves_as_a_key() {
     let second = group.member(2).expect("member");
     let after = || Some(Progress::read(&second.data)?.asked?.1.after).filter(|key| !key.is_empty());
     // After the mark of the key come the hexadecimal digits of `{right`.
-    assert!(wait_for(TIMEOUT, after).is_some_and(|key| key[16..].starts_with(b"7b7269676874")));
-    group.await_own(second, &format!("{RESULTS} AND was_equal"), 1);
+    assert!(
+        wait_for(PASS_TIMEOUT, after).is_some_and(|key| key[16..].starts_with(b"7b7269676874"))
+    );
+    await_results(&group, 2, "was_equal", 1);
 }
 
 /// Runs `sql` while member 3 has read only the first pages of the table, and the others all.
@@ -205,7 +219,7 @@ fn compare_by_pages_beside(name: &str, sql: &str) -> String {
         format!("SELECT injection_points_detach({POINT}), injection_points_wakeup({POINT})");
     group.execute(3, &go_on);
     for member in group.running() {
-        group.await_own(member, &format!("{RESULTS} AND was_equal"), 1);
+        await_results(&group, member.number, "was_equal", 1);
     }
     String::from_iter(group.running().map(|member| incidents::read(&member.log)))
 }
@@ -231,8 +245,7 @@ fn a_difference_in_the_last_page_is_found() {
     let last = "UPDATE t SET id = 0 WHERE id = 19999";
     group.outside_of_group(2, || group.execute(2, last));
     set_interval(&group, "1s");
-    let first = group.member(1).expect("member");
-    group.await_own(first, &format!("{RESULTS} AND NOT was_equal"), 1);
+    await_results(&group, 1, "NOT was_equal", 1);
     let logs = String::from_iter(group.running().map(|member| incidents::read(&member.log)));
     assert!(logs.contains(ONE_SNAPSHOT), "{logs}");
 }
