@@ -55,17 +55,19 @@ fn damage_behind_equal_rows_is_found() {
         CREATE INDEX bad_btree ON t (id); CREATE INDEX bad_hash ON t USING hash (h); CREATE INDEX bad_gist ON t USING gist (p);
         CREATE INDEX bad_spgist ON t USING spgist (s); CREATE INDEX bad_array ON t USING gin (a);
         CREATE INDEX bad_words ON t USING gin (w); CREATE INDEX bad_expression ON t ((-e));
+        CREATE TABLE r (id int4); CREATE INDEX bad_row ON r ((r.*));
         CREATE TABLE late AS SELECT 1; CREATE TABLE future (); CREATE TYPE note AS (about regclass[]);
         CREATE TABLE notes AS SELECT ROW('{t}')::note AS note;";
     let group = group("verify-damage", 2, init);
-    let insert = "INSERT INTO t VALUES (1, 1, '(1,1)', 's', '{1}', 'w', 1)";
+    let insert =
+        "INSERT INTO t VALUES (1, 1, '(1,1)', 's', '{1}', 'w', 1); INSERT INTO r VALUES (1)";
     group.execute(1, insert);
     group.assert_identical();
     group.outside_of_group(2, || {
         for sql in [
-            "UPDATE pg_index SET indisready = false WHERE indrelid = 't'::regclass",
-            &format!("DELETE FROM t; {insert}"),
-            "UPDATE pg_index SET indisready = true WHERE indrelid = 't'::regclass;
+            "UPDATE pg_index SET indisready = false WHERE indrelid IN ('t'::regclass, 'r'::regclass)",
+            &format!("DELETE FROM t; DELETE FROM r; {insert}"),
+            "UPDATE pg_index SET indisready = true WHERE indrelid IN ('t'::regclass, 'r'::regclass);
          UPDATE pg_class SET relfrozenxid = pg_current_xact_id()::xid WHERE relname = 'late';
          UPDATE pg_class SET relminmxid = '1000' WHERE relname = 'future';
          UPDATE notes SET note.about = '{late}'; REVOKE CONNECT ON DATABASE app FROM PUBLIC",
@@ -77,7 +79,7 @@ fn damage_behind_equal_rows_is_found() {
     let report = verify(&group, TIMEOUT).expect("verify");
     assert_eq!(report.unchecked, [""; 0]);
     let found = report.differences.join("\n");
-    let wanted = "bad_btree bad_hash bad_gist bad_spgist bad_array bad_words bad_expression public.late public.future notes pg_database";
+    let wanted = "bad_btree bad_hash bad_gist bad_spgist bad_array bad_words bad_expression bad_row public.late public.future notes pg_database";
     for name in wanted.split(' ') {
         assert!(found.contains(name), "{name} is not in:\n{found}");
     }

@@ -157,8 +157,9 @@ const DIGESTS: [&str; 2] = ["hash_record_extended(ROW(d.*, f.n), 0)", "hashint8(
 /// A query that searches an index for each of its values. Each key has its operator of equality.
 fn probe(table: &str, keys: &[(&str, &str)], predicate: &str, digest: &str) -> String {
     let numbered = || keys.iter().enumerate();
+    // By itself, a key such as `t.*` would stand for several columns here.
     let values: Vec<String> = numbered()
-        .map(|(i, (key, _))| format!("({key}) AS v{i}"))
+        .map(|(i, (key, _))| format!("COALESCE({key}) AS v{i}"))
         .collect();
     let equal: Vec<String> = numbered()
         .map(|(i, (key, equals))| format!("({key}) {equals} d.v{i}"))
