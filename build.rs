@@ -65,8 +65,9 @@ struct Derives;
 
 impl bindgen::callbacks::ParseCallbacks for Derives {
     fn add_derives(&self, info: &bindgen::callbacks::DeriveInfo<'_>) -> Vec<String> {
-        const PLAIN: [&str; 10] = [
+        const PLAIN: [&str; 11] = [
             "PgrAttribute",
+            "PgrCaller",
             "PgrDatabasePlan",
             "PgrPrepared",
             "PgrFile",

@@ -77,8 +77,7 @@ pub(super) fn enter(database: u32, part: ProcessKind) -> Result<()> {
     rebuild::connect(database)?;
     scope::replace(Scope::Local);
     session::take_part_as(part);
-    maintenance_worker::set(c"default_transaction_isolation", "read committed")?;
-    maintenance_worker::set(c"transaction_timeout", "0")
+    maintenance_worker::set(c"default_transaction_isolation", "read committed")
 }
 
 fn run(job: &Job, after: Gid) -> Result<()> {

@@ -58,12 +58,12 @@ variants!(Message {
 /// Appends a message to the changeset of the current transaction.
 pub fn append(message: &Message) -> Result<()> {
     transaction::enter()?;
-    if matches!(
-        message,
-        Message::Reindex { .. } | Message::Rewrite { .. } | Message::Missed { .. }
-    ) {
+    if let Message::Reindex { index: built, .. }
+    | Message::Missed { index: built, .. }
+    | Message::Rewrite { table: built, .. } = message
+    {
         transaction::changes_schema();
-        schema::add_settings()?;
+        schema::add_settings(*built)?;
     }
     if let Message::Reindex { index, .. } = message {
         schema::builds_ahead(*index);

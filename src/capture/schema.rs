@@ -11,7 +11,7 @@ use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
-use crate::pg::settings::Settings;
+use crate::pg::settings::{Purpose, Settings};
 use crate::pg::{
     backend, group_locks, guess, library, locks, rebuild, replorigin, shmem, sys, tuple,
 };
@@ -359,7 +359,7 @@ pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
         || pages > 0 && (schema::is_computed(index) || !guess::is_inert(index)?);
     // Other members may have rows in a local unlogged table.
     if pages > 0 || runs_foreign_code || schema::is_computed(index) {
-        add_settings()?;
+        add_settings(relation::oid(index))?;
     }
     step(SchemaStep::BuildIndex {
         table: Oid(relation::oid(table)),
@@ -389,9 +389,11 @@ pub fn take_built_ahead() -> Vec<(u32, Gid)> {
     })
 }
 
-/// Adds the settings of the session that the changeset does not have yet.
-pub(super) fn add_settings() -> Result<()> {
-    let settings = Settings::of_session(shmem::group().all_run(Release::V0_5))?;
+/// Adds the settings of the session for building an index, or those of a table, as far as the
+/// changeset does not have them yet.
+pub(super) fn add_settings(relation: u32) -> Result<()> {
+    let privileged = shmem::group().all_run(Release::V0_5);
+    let settings = Settings::of_session(privileged, Purpose::Computing(relation))?;
     let sent = with(|state| std::mem::take(&mut state.settings));
     (settings.since(&sent)).try_for_each(|assignment| step(SchemaStep::Setting { assignment }))?;
     with(|state| state.settings = settings);

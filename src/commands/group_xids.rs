@@ -17,13 +17,14 @@ const FROZEN: u32 = 2;
 
 thread_local! {
     /// The local id of the last transaction that has called `age()`, and the number of age 0 in it.
-    static AGE_BASE: Cell<(u32, Number)> = const { Cell::new((0, 0)) };
+    /// `None` stands for its own number.
+    static AGE_BASE: Cell<(u32, Option<Number>)> = const { Cell::new((0, None)) };
 }
 
 /// What `xmin` or `xmax` shows for an XID. `is_own`: it is one of the current transaction.
 pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
     let number = match is_own {
-        true => Some(group_xid::number_of_own_row()?),
+        true => Some(group_xid::number()?),
         false => number_of(xid)?,
     };
     Ok(number.map_or(xid, id::xid))
@@ -87,14 +88,20 @@ pub fn committing_xid(shown: u32) -> Result<u32> {
 
 /// `age()`. Monitors pass it `relfrozenxid`, so an XID that this member can have counts as such.
 pub fn age(shown: u32, own_age: i32) -> Result<i32> {
-    let last = LOG.head()?.last;
+    // The `xmax` of a snapshot may be the next id.
+    let next = LOG.head()?.last + 1;
+    let number = id::of_xid(shown, next).filter(|_| !xact_log::is_live(shown));
     let transaction = transaction::local_id();
-    let now = match AGE_BASE.get() {
-        (of, now) if of == transaction => now,
-        _ => group_xid::opened().unwrap_or(last + 1),
+    let base = match AGE_BASE.get() {
+        (of, base) if of == transaction => base,
+        // As in `GetStableLatestTransactionId`, a transaction that has written is of age 0.
+        _ => Some(next).filter(|_| !transaction::has_xid()),
     };
-    AGE_BASE.set((transaction, now));
-    let number = id::of_xid(shown, last).filter(|_| !xact_log::is_live(shown));
-    let age = |number: Number| now.cast_signed() - number.cast_signed();
-    Ok(number.map_or(own_age, |n| age(n).try_into().unwrap_or(i32::MAX)))
+    AGE_BASE.set((transaction, base));
+    let Some(number) = number else {
+        return Ok(own_age);
+    };
+    let base = base.map_or_else(group_xid::number, Ok)?;
+    let age = base.cast_signed() - number.cast_signed();
+    Ok(age.try_into().unwrap_or(i32::MAX))
 }

@@ -133,6 +133,8 @@ pub const REST_IDLE_TICKS: u32 = 2;
 /// After this many SERIALIZABLE transactions in a row whose reads were outdated, a session locks
 /// their tables.
 pub const LOSSES_BEFORE_LOCKS: u32 = 3;
+/// It gives these locks up when it has been idle or waiting for so many seconds.
+pub const UNASKED_LOCK_SECONDS: u32 = 5;
 /// After this many lost transactions in a row, a session asks for a reservation.
 pub const LOSSES_BEFORE_RESERVATION: u32 = 8;
 /// Bytes of a client's messages that are kept for running a query again.
@@ -299,6 +301,10 @@ pub const MAINTENANCE_WORKERS_MAX: usize = 16;
 pub const ADVISORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A member loses its read lease if a commit has waited so many ticks for it.
 pub const REVOKE_TICKS: u32 = 3;
+/// NOWAIT takes the locks of a member for held after so many ticks of its silence.
+pub const NOWAIT_SILENCE_TICKS: u32 = 20;
+/// SKIP LOCKED does so sooner, because a whole queue waits meanwhile.
+pub const SKIP_SILENCE_TICKS: u32 = 5;
 /// A member loses its locks after so many ticks of silence.
 pub const EXPEL_TICKS: u32 = 30;
 /// A member whose connection is gone loses its locks after so many ticks of silence.

@@ -30,7 +30,7 @@ pub enum Release {
     /// EXCLUSIVE lock.
     V0_5 = 25,
     /// Added the certifier's summary, checkpoints beside large transactions, the end of one for
-    /// lack of room, and comparisons of rows in pieces.
+    /// lack of room, comparisons of rows in pieces, and refusals that the holder's member confirms.
     V0_6 = 26,
 }
 

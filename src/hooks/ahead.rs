@@ -3,7 +3,7 @@
 use crate::pg::guard::boundary;
 use crate::pg::plan_rows::Query;
 use crate::pg::sys;
-use crate::worker::ahead;
+use crate::worker::{ahead, group_xid};
 
 /// See postgres_r_ahead.h.
 #[unsafe(no_mangle)]
@@ -18,12 +18,20 @@ pub static mut pgr_trips: sys::PgrTrips = sys::PgrTrips {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_query_runs(query: &sys::QueryDesc, count: u64) {
-    boundary(|| ahead::query_runs(query, count));
+    // SAFETY: a query that runs has a plan.
+    let writes =
+        query.operation != sys::CMD_SELECT || unsafe { (*query.plannedstmt).hasModifyingCTE };
+    boundary(|| {
+        if writes {
+            group_xid::before_write()?;
+        }
+        ahead::query_runs(query, count)
+    });
 }
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_copy_runs(query: Query) {
-    boundary(|| ahead::copy_runs(query));
+    boundary(|| group_xid::before_write().and_then(|()| ahead::copy_runs(query)));
 }
 
 #[unsafe(no_mangle)]

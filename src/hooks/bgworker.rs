@@ -83,6 +83,7 @@ pub fn postmaster_start() -> Result<()> {
     classify::install();
     errors::install();
     xids::install();
+    super::consistency::install();
     // SAFETY: in the postmaster, where static workers are registered.
     guard::call0(|e| unsafe { sys::pgr_shim_register_coordinator(COORDINATOR_RESTART_SECONDS, e) })
 }

@@ -1,9 +1,9 @@
 //! Transactions that wait for other members of the group.
 
-use crate::pg::backend;
 use crate::pg::guard::{boundary, boundary_nofail};
+use crate::pg::{backend, sys};
 use crate::utility::failover::lsns;
-use crate::worker::{consistency, last_commit};
+use crate::worker::{brief, consistency, last_commit};
 use std::ffi::{CStr, c_char, c_void};
 
 /// At its end, the transaction waits until all members show it.
@@ -23,6 +23,23 @@ extern "C" fn pgr_do_before_snapshot() {
 /// The client's current statement has waited for the group already.
 #[unsafe(no_mangle)]
 pub static mut pgr_statement_waited: bool = false;
+
+/// See postgres_r.h.
+#[unsafe(no_mangle)]
+pub static mut pgr_news: u64 = 0;
+
+/// Has the functions that sessions look up noted. Runs in the postmaster, before any library can
+/// set that hook.
+pub fn install() {
+    // SAFETY: the hook is not set yet. Libraries that are loaded later call the previous hook.
+    unsafe { sys::pgr_shim_watch_functions() };
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_is_brief(symbol: *const c_char) -> bool {
+    // SAFETY: the shim passes a C string.
+    brief::is_brief(unsafe { CStr::from_ptr(symbol) })
+}
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_before_later_snapshot() {

@@ -12,7 +12,9 @@ use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
 use crate::worker::ahead;
 use crate::worker::locks::rows::{self, Policy};
-use crate::worker::locks::{catalog_rows, catalogs, loans, objects};
+use crate::worker::locks::session::Refusal;
+use crate::worker::locks::{catalog_rows, catalogs, loans, objects, refusals};
+use pgr_core::locks::lock_state::End;
 use std::ffi::{c_char, c_int};
 
 /// The session has asked for a lock that the group may have to know of.
@@ -39,10 +41,19 @@ extern "C" fn pgr_do_lock(
     is_session: bool,
     dont_wait: bool,
 ) -> bool {
-    boundary(|| match is_of_catalog(tag) {
+    let ask = || match is_of_catalog(tag) {
         true => catalogs::before_lock(tag, mode, !dont_wait),
         false => objects::before_lock(tag, mode, is_session, !dont_wait),
+    };
+    boundary(|| match dont_wait {
+        true => refusals::confirming(Refusal::Tells, ask),
+        false => ask(),
     })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_aborts() {
+    boundary_nofail(|| refusals::begin_end(End::Local));
 }
 
 #[unsafe(no_mangle)]
@@ -109,10 +120,15 @@ unsafe extern "C" fn pgr_do_lock_row(
 }
 
 fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> bool {
-    boundary(|| {
+    let ask = || {
         Ok(ahead::before_old(rel, place, usage, policy)?
             && catalog_rows::before_old(rel, place, usage, policy)?
             && rows::before_old(rel, place, usage, policy)?)
+    };
+    boundary(|| match policy {
+        Policy::Wait => ask(),
+        Policy::Skip => refusals::confirming(Refusal::Skips, ask),
+        Policy::Fail => refusals::confirming(Refusal::Tells, ask),
     })
 }
 

@@ -26,6 +26,13 @@ extern "C" fn pgr_plans_xids(uses: sys::PgrXidUses) {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_plans_horizon() {
+    boundary(xids::warn_of_horizon);
+    // SAFETY: a variable of this process.
+    unsafe { pgr_knows_of_xids = true };
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_plans_ctid_search(table: u32, is_range: bool) {
     // SAFETY: a variable of this process.
     unsafe {

@@ -34,6 +34,21 @@ pub fn can_abort() -> bool {
     unsafe { sys::QueryCancelHoldoffCount == 0 }
 }
 
+/// Whether the process waits for its client, a lock, a time or another server. A signal handler may
+/// ask.
+#[must_use]
+pub fn waits_for_others() -> bool {
+    // SAFETY: reads the state of this process.
+    unsafe { sys::pgr_shim_waits_for_others() }
+}
+
+/// Whether nothing could end a wait now.
+#[must_use]
+pub fn holds_interrupts() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::InterruptHoldoffCount != 0 }
+}
+
 /// Whether the current command ends the transaction, or may turn out to do so.
 #[must_use]
 pub fn is_ending() -> bool {

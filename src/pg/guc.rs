@@ -514,3 +514,10 @@ pub fn has_group_xids() -> Option<bool> {
     // SAFETY: as in `drains`.
     unsafe { sys::pgr_shim_is_group_xids_set().then_some(sys::replication_group_xids) }
 }
+
+/// `replication_early_xids`.
+#[must_use]
+pub fn has_early_xids() -> bool {
+    // SAFETY: a setting, which only this process's main thread writes.
+    unsafe { sys::replication_early_xids }
+}

@@ -38,6 +38,13 @@ fn is_interrupt(error: &PgError) -> bool {
     matches!(&error.sqlstate()[..2], "57" | "40")
 }
 
+/// Whether the process is within [`attempt`].
+#[must_use]
+pub fn is_running() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_is_guessing }
+}
+
 /// Whether the subtransaction that is being rolled back is that of a guess without an error.
 #[must_use]
 pub fn has_succeeded() -> bool {

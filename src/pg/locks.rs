@@ -141,3 +141,25 @@ pub fn release_tag(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // SAFETY: a live tag.
     guard::call0(|e| unsafe { sys::pgr_shim_release_tag(tag, mode, e) })
 }
+
+/// Locks a relation until the transaction ends at all levels, or [`release_held`] is called.
+pub fn hold(relation: u32, mode: c_int) -> Result<()> {
+    // SAFETY: in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_hold_relation(relation, mode, e) })
+}
+
+/// Takes back [`hold`]. Returns false, and keeps the lock, while the process waits for that
+/// relation.
+pub fn release_held(relation: u32, mode: c_int) -> Result<bool> {
+    // SAFETY: in a transaction.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_release_held_relation(relation, mode, out, e)
+    })
+}
+
+/// Has a signal handler look at such locks again and again, or no longer.
+pub fn look_every(handler: extern "C" fn(), interval: Option<std::time::Duration>) -> Result<()> {
+    let milliseconds = interval.map_or(0, |interval| interval.as_millis() as c_int);
+    // SAFETY: a timer of this process.
+    guard::call0(|e| unsafe { sys::pgr_shim_look_every(Some(handler), milliseconds, e) })
+}

@@ -30,6 +30,7 @@ pub mod login;
 pub mod maintenance;
 pub mod maintenance_worker;
 pub mod names;
+pub mod news;
 pub mod notify;
 pub mod owner;
 pub mod plan_rows;

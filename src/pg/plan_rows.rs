@@ -58,15 +58,20 @@ impl Plan {
         Query(unsafe { (*self.root).state })
     }
 
-    /// The names in C of the volatile functions that it calls. `None` if one is written in another
-    /// language, or if the work of a node is not known.
-    pub fn volatile_calls(self) -> Result<Option<Vec<CString>>> {
+    /// The volatile functions that it calls. `None` if one is not written in C, or if the work of a
+    /// node is not known.
+    pub fn volatile_calls(self) -> Result<Option<Calls>> {
         // SAFETY: a live query. All bytes 0 are no calls.
         let calls = guard::call(unsafe { std::mem::zeroed() }, |out, e| unsafe {
             sys::pgr_shim_volatile_calls((*self.query().0).es_plannedstmt, out, e)
         })?;
-        // SAFETY: a list of C strings.
-        Ok((!calls.is_opaque).then(|| unsafe { list::texts(calls.symbols) }))
+        // SAFETY: a list of C strings, and one of OIDs.
+        Ok((!calls.is_opaque).then(|| unsafe {
+            Calls {
+                symbols: list::texts(calls.symbols),
+                sequences: Vec::from_iter(list::cells(calls.sequences).iter().map(|c| c.oid_value)),
+            }
+        }))
     }
 
     /// The table of a plan that is expected to change one row, and has no other node that locks.
@@ -85,6 +90,34 @@ impl Plan {
         // SAFETY: a new list of palloc'd nodes.
         Ok(unsafe { list::into_vec(found) })
     }
+}
+
+/// The volatile functions that a [`Plan`] calls.
+#[derive(Debug)]
+pub struct Calls {
+    /// Their names in C.
+    pub symbols: Vec<CString>,
+    /// The sequence of each nextval; 0 if it is computed.
+    sequences: Vec<u32>,
+}
+
+impl Calls {
+    /// Whether only one place in the plan can take values of a sequence.
+    #[must_use]
+    pub fn has_one_of(&self, sequence: u32) -> bool {
+        let may_be = |named: &&u32| [0, sequence].contains(named);
+        self.sequences.iter().filter(may_be).count() == 1
+    }
+}
+
+/// Tells a statement from the functions and triggers that it calls.
+pub type Caller = sys::PgrCaller;
+
+/// What runs now.
+#[must_use]
+pub fn caller() -> Caller {
+    // SAFETY: reads the state of this process.
+    unsafe { sys::pgr_shim_caller() }
 }
 
 /// A ModifyTable or LockRows node of a [`Plan`].

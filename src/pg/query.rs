@@ -134,3 +134,10 @@ pub fn set_waited(waited: bool) {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_statement_waited = waited };
 }
+
+/// Whether the current query is that of a foreign key's trigger.
+#[must_use]
+pub fn checks_foreign_key() -> bool {
+    // SAFETY: reads the state of this process.
+    unsafe { sys::pgr_shim_checks_foreign_key() }
+}

@@ -11,17 +11,42 @@ use std::ffi::{CStr, CString, c_char, c_int};
 #[derive(Clone, Default, Debug)]
 pub struct Settings(BTreeMap<Vec<u8>, CString>);
 
+/// A `!` before the name marks a privileged assignment, and is no part of the name.
 fn name(assignment: &CStr) -> &[u8] {
-    let mut parts = assignment.to_bytes().split(|byte| *byte == b'=');
-    parts.next().unwrap_or_default()
+    let bytes = assignment.to_bytes();
+    let bytes = bytes.strip_prefix(b"!").unwrap_or(bytes);
+    bytes.split(|byte| *byte == b'=').next().unwrap_or_default()
+}
+
+/// What other members do with a table or an index.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    /// They compute entries of indexes, or statistics.
+    Computing(u32),
+    /// They only remove dead rows and entries.
+    Cleaning(u32),
+}
+
+impl Purpose {
+    /// Whether that may run code of a user or an extension.
+    fn runs_foreign_code(self) -> Result<bool> {
+        let (Purpose::Computing(relation) | Purpose::Cleaning(relation)) = self;
+        let computes = self == Purpose::Computing(relation);
+        // SAFETY: in a transaction.
+        guard::call(false, |out, e| unsafe {
+            sys::pgr_shim_runs_foreign_code(relation, computes, out, e)
+        })
+    }
 }
 
 impl Settings {
-    /// Those of this session. Earlier releases can't take the `privileged` ones.
-    pub fn of_session(privileged: bool) -> Result<Settings> {
-        let mut all = std::ptr::null_mut();
+    /// Those of this session. Earlier releases can't take the `privileged` ones. Custom parameters
+    /// may be secrets, and the group log stores what travels. So they go only where code may read
+    /// them.
+    pub fn of_session(privileged: bool, purpose: Purpose) -> Result<Settings> {
+        let (mut all, custom) = (std::ptr::null_mut(), purpose.runs_foreign_code()?);
         // SAFETY: writes to a live local.
-        guard::call0(|e| unsafe { sys::pgr_shim_settings(privileged, &raw mut all, e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_settings(privileged, custom, &raw mut all, e) })?;
         let mut settings = Settings::default();
         // SAFETY: the shim returns a list of C strings.
         (unsafe { list::texts(all) }.iter()).for_each(|assignment| settings.add(assignment));

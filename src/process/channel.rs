@@ -5,14 +5,19 @@ use crate::pg::{commit_gid, shmem, sys};
 use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::imsg::message::{HelperWork, ToCoordinator, ToWorker};
-use pgr_core::shmem::imsg::queue::QueueFull;
+use pgr_core::shmem::imsg::queue::{QueueFull, Words};
 use pgr_core::shmem::imsg::wake;
 use pgr_core::shmem::layout::role;
 use pgr_core::shmem::{ProcSlot, horizon};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 
+/// The room in the queue of requests that [`hint`] leaves.
+const KEPT_ROOM: usize = 4;
+
 thread_local! {
+    /// The last request, if it was a hint.
+    static LAST_HINT: Cell<Option<Words>> = const { Cell::new(None) };
     static ATTACHED: Cell<bool> = const { Cell::new(false) };
     static PHASE: Cell<Phase> = const { Cell::new(Phase::Open) };
     /// Answers about fragments, for [`take_ordered`].
@@ -87,9 +92,23 @@ pub fn request(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
         _ => wake::notify,
     };
     slot().requests_up.push(message.into())?;
+    LAST_HINT.set(None);
     notify(shmem::shared(), shmem::my_slot());
     wait::notify(Topic::Requests);
     Ok(())
+}
+
+/// Sends a request that has no answer, and whose repetition adds nothing. A process may have any
+/// number of them in a row, so they leave room for the requests that it can't do without.
+pub fn hint(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
+    let (words, queue) = (Some(message.into()), &slot().requests_up);
+    if LAST_HINT.get() == words && !queue.is_empty() {
+        return Ok(());
+    }
+    if queue.room() <= KEPT_ROOM {
+        return Err(QueueFull);
+    }
+    request(message).map(|()| LAST_HINT.set(words))
 }
 
 /// Sends a result to the coordinator.

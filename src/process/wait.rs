@@ -9,6 +9,7 @@ use crate::pg::{backend, latch, shmem};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
 use pgr_core::shmem::{ProcSlot, SlotNo};
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -20,6 +21,16 @@ pub const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pauses of a poll double from the first of these to the second.
 const POLL_MIN: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(32);
+
+thread_local! {
+    static IS_WAITING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether an interrupt has come during a [`Wait`].
+#[must_use]
+pub fn is_waiting() -> bool {
+    IS_WAITING.get()
+}
 
 /// What a member must be, if a wait is to be of any use.
 #[derive(Clone, Copy)]
@@ -181,9 +192,13 @@ impl Wait {
             {
                 return Ok(None);
             }
-            serve_interrupts()?;
-            latch::sleep(Some(left.unwrap_or(sleep).min(sleep)), self.event);
-            serve_interrupts()?;
+            let outer = IS_WAITING.replace(true);
+            let served = serve_interrupts().and_then(|()| {
+                latch::sleep(Some(left.unwrap_or(sleep).min(sleep)), self.event);
+                serve_interrupts()
+            });
+            IS_WAITING.set(outer);
+            served?;
             sleep = longest.min(sleep * 2);
         }
     }

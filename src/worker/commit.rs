@@ -1,7 +1,7 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
 use super::errors::{self, applied_already, busy, closed, serialization};
-use super::locks::{self as group_locks, session};
+use super::locks::{self as group_locks, refusals, session};
 use super::outgoing::{self, count_sent, finish, has_group, has_timed_out, header};
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
@@ -26,6 +26,7 @@ use pgr_core::changeset::header::{
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
 use pgr_core::locks::directory::Claim;
+use pgr_core::locks::lock_state::End;
 use pgr_core::session::phase::Phase;
 use pgr_core::session::wait_rule::{self, Answer};
 use pgr_core::shmem::Chain;
@@ -54,6 +55,7 @@ pub fn pre_commit() -> Result<bool> {
         captured::add_step(&PinStep::Use {})?;
     }
     let Some(pending) = captured::take() else {
+        refusals::begin_end(End::Local);
         // The transaction has no changeset, but its client may have relied on rows that it has only
         // locked. So it must still have its locks.
         session::check()?;
@@ -293,6 +295,7 @@ fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
     while channel::receive().is_some() {}
     let changeset = pool.post(changeset);
     set_phase(Phase::Multicast);
+    refusals::begin_end(End::Ordered);
     let ticket = channel::ticket();
     if channel::request(ToCoordinator::Multicast {
         ticket,

@@ -6,14 +6,16 @@ use super::errors::serialization;
 use super::locks::session;
 use super::{abort_request, fairness, fresh, reservation, retry};
 use crate::capture::change;
+use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::{self, Reads};
-use crate::pg::{backend, elog, query, replorigin, shmem, sys, transaction};
+use crate::pg::{backend, elog, news, query, replorigin, shmem, sys, transaction};
 use crate::process::disks::{self, is_stalled};
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{self, Topic, Wait};
 use crate::process::{channel, lag_bound, membership};
 use pgr_core::ids::Gid;
+use pgr_core::session::phase::Phase;
 use pgr_core::shmem::clock;
 use pgr_core::shmem::imsg::message::ToCoordinator;
 use std::cell::Cell;
@@ -27,6 +29,8 @@ const INDEX_TIMEOUT: Duration = Duration::from_secs(10);
 const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
 
 thread_local! {
+    /// The count of news when the session has last waited for the group.
+    static FRESH_AT: Cell<u64> = const { Cell::new(0) };
     /// GID of this session's commit that must become visible on all members.
     static AWAITED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
     /// GID of this session's commit that statements on all members must see.
@@ -35,7 +39,7 @@ thread_local! {
     static PAUSES: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Called before LOCK TABLE or SET CONSTRAINTS. PostgreSQL takes no snapshot for them, but they
+/// Called before LOCK TABLE and some kinds of SET. PostgreSQL takes no snapshot for them, but they
 /// must wait as if it did, because they look up names. Besides, a table lock that is taken before
 /// the wait could block the very commits that the transaction waits for.
 pub fn before_statement_without_snapshot() -> Result<()> {
@@ -85,14 +89,14 @@ pub fn before_snapshot() -> Result<()> {
     transaction::accept_invalidations()
 }
 
-/// Called before a READ COMMITTED transaction takes another snapshot. A client's statement waits
-/// once, because its functions and foreign keys may take a snapshot for each row.
+/// Called before a READ COMMITTED transaction takes another snapshot.
 pub fn before_later_snapshot() -> Result<()> {
     fresh::warn_if_left();
-    let reads = if query::has_waited() {
-        Reads::Eventual
-    } else {
-        fresh::reads()
+    let reads = fresh::reads();
+    let is_first = !query::has_waited();
+    let reads = match is_first || waits_again(reads) {
+        true => reads,
+        false => Reads::Eventual,
     };
     let reads_after = backend::reads_after();
     if !(reads != Reads::Eventual || reads_after)
@@ -106,11 +110,35 @@ pub fn before_later_snapshot() -> Result<()> {
         read_after()?;
     }
     await_acknowledged_commits(reads)?;
-    transaction::accept_invalidations()
+    // Within a statement, only new locks accept them, as on one server.
+    match is_first || reads_after {
+        true => transaction::accept_invalidations(),
+        false => Ok(()),
+    }
+}
+
+/// Whether a further snapshot of a client's statement waits, too. Functions and foreign keys may
+/// take one for each row. So without a lease, it does only if the session can know of a newer
+/// commit.
+fn waits_again(reads: Reads) -> bool {
+    // Helpers wait for maintenance, and for a transaction that is ordered.
+    let may_wait = reads != Reads::Eventual
+        && scope::current() == Scope::Open
+        && channel::phase() == Phase::Open
+        && !transaction::in_vacuum()
+        && !(channel::is_attached() && channel::in_maintenance())
+        && !backend::holds_interrupts();
+    may_wait
+        && (reads == Reads::Fresh
+            && shmem::lock_state()
+                .fresh_from(clock::since_boot())
+                .is_some()
+            || news::count() != FRESH_AT.get() && !query::checks_foreign_key())
 }
 
 /// Waits until this member shows what the group has acknowledged, as far as `reads` asks for that.
 fn await_acknowledged_commits(reads: Reads) -> Result<()> {
+    let news = news::count();
     let gid = match reads {
         Reads::Eventual | Reads::Auto => return Ok(()),
         Reads::Before => Some(last_acknowledged()?),
@@ -126,6 +154,7 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
     fresh::note(gid.is_some());
     let gid = gid.filter(lacks);
     query::set_waited(gid.map_or(Ok(true), await_for_statement)?);
+    FRESH_AT.set(news);
     fresh::await_invalidations()
 }
 

@@ -7,11 +7,14 @@
 //! (`reservation.rs`).
 
 use super::fragments;
+use super::locks::unasked;
 use crate::capture::table_lock;
 use crate::pg::guard::Result;
-use crate::pg::{backend, guc, names, relation, shmem, sys, transaction};
+use crate::pg::{backend, guc, locks, names, shmem, sys, transaction};
 use pgr_core::ids::FIRST_NORMAL_OID;
-use pgr_core::limits::{LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
+use pgr_core::limits::{
+    LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX, UNASKED_LOCK_SECONDS,
+};
 use pgr_core::writeset::table_mode::SHARE_ROW_EXCLUSIVE;
 use std::cell::Cell;
 
@@ -55,7 +58,12 @@ struct Outdated {
     turns: u32,
     /// Local id of the last transaction that has locked the tables.
     locked: u32,
+    /// How often the session has given up such locks.
+    given_up: u32,
 }
+
+/// The time for which a session may sit on its locks doubles so often.
+const DOUBLINGS_MAX: u32 = 3;
 
 thread_local! {
     static RECORD: Cell<Record> = Cell::new(Record::default());
@@ -111,14 +119,29 @@ pub fn lock_outdated() -> Result<()> {
     publish();
     // Lock in the order of OIDs, so that sessions which do this at the same time don't deadlock.
     outdated.tables.sort_unstable();
+    let patience = UNASKED_LOCK_SECONDS << outdated.given_up.min(DOUBLINGS_MAX);
     for oid in outdated.tables.into_iter().filter(|oid| *oid != 0) {
         // As for LOCK TABLE: a role that may only read a table can't keep its writers out.
         let may_lock = sys::ACL_UPDATE | sys::ACL_DELETE | sys::ACL_TRUNCATE | sys::ACL_MAINTAIN;
-        if names::has_privilege(oid, may_lock)?
-            && let Some(table) = relation::open(oid, SHARE_ROW_EXCLUSIVE)?
-        {
-            relation::close(table, 0)?;
+        if names::has_privilege(oid, may_lock)? {
+            locks::hold(oid, SHARE_ROW_EXCLUSIVE)?;
+            unasked::note(oid, patience)?;
         }
+    }
+    Ok(())
+}
+
+/// Gives up the locks of [`lock_outdated`] if the session has been idle or waiting for long. The
+/// session must have no open question to the lock manager.
+pub fn give_up_if_due() -> Result<()> {
+    if unasked::is_due() && unasked::release()? {
+        // Others get some time. The next locks last longer, so a slow client gets through in the
+        // end.
+        OUTDATED.set(Outdated {
+            given_up: OUTDATED.get().given_up + 1,
+            ..Outdated::default()
+        });
+        publish();
     }
     Ok(())
 }
@@ -195,6 +218,7 @@ pub fn won() {
 
 /// Called at the end of a transaction.
 pub fn ended() {
+    unasked::forget();
     let mut record = RECORD.get();
     // The transaction that has kept the others out did not lose. So another loss is required before
     // the session may do that again.

@@ -14,6 +14,7 @@ use pgr_core::changeset::Key;
 use pgr_core::changeset::header::FLAG_GROUP_XID;
 use pgr_core::codec::Codec;
 use pgr_core::mode::Release;
+use pgr_core::session::phase::Phase;
 use pgr_core::shmem::trips::Purpose;
 use pgr_core::xact_log::entry::State;
 use pgr_core::xact_log::id::Number;
@@ -34,8 +35,6 @@ thread_local! {
     static ROLLED_BACK: Cell<Option<Number>> = const { Cell::new(None) };
     /// Whether the group may commit the transaction, whatever this process does.
     static IS_SENT: Cell<bool> = const { Cell::new(false) };
-    /// Whether the transaction has shown its number as the `xmin` of a row.
-    static IS_IN_ROWS: Cell<bool> = const { Cell::new(false) };
     /// The local id of the last transaction that has read the group's default, and that default.
     static DEFAULT: Cell<(u32, bool)> = const { Cell::new((0, false)) };
 }
@@ -102,11 +101,18 @@ pub fn number() -> Result<Number> {
     }
 }
 
-/// The number of the group id that `xmin` shows for a row which the current transaction has
-/// written.
-pub fn number_of_own_row() -> Result<Number> {
-    IS_IN_ROWS.set(true);
-    number()
+/// Called before a statement that changes rows. With `replication_early_xids`, the snapshots of all
+/// members list the transaction from now on.
+pub fn before_write() -> Result<()> {
+    let is_due = guc::has_early_xids()
+        && opened().is_none()
+        && channel::phase() == Phase::Open
+        && is_on()
+        && shmem::group().is_online();
+    match is_due {
+        true => number().map(drop),
+        false => Ok(()),
+    }
 }
 
 fn open() -> Result<Number> {
@@ -196,10 +202,8 @@ pub fn commit_empty() -> Result<()> {
     if barrier::await_own_commit(gid) && matches!(LOG.state(number)?, State::Aborted(_)) {
         return check();
     }
-    // Rows of local tables keep the `xmin` that they have shown.
-    if IS_IN_ROWS.get() {
-        LOG.assign(&xact_log::own_xids()?, number);
-    }
+    // Rows of local tables show the transaction's id, too.
+    LOG.assign(&xact_log::own_xids()?, number);
     Ok(())
 }
 
@@ -215,7 +219,6 @@ pub fn ended() {
         ROLLED_BACK.set(opened());
     }
     IS_DECIDED.set(false);
-    IS_IN_ROWS.set(false);
     if HOLD.get() != Hold::Nothing {
         hold(Hold::Nothing);
     }

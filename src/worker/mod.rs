@@ -3,6 +3,7 @@
 pub mod abort_request;
 pub mod ahead;
 pub mod barrier;
+pub mod brief;
 pub mod commit;
 pub mod consistency;
 pub mod ctids;

@@ -11,6 +11,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::Cause;
 use crate::pg::{backend, latch, query, shmem, transaction};
 use crate::process::channel::{self, slot};
+use crate::process::wait;
 use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::conflicts::Kind;
@@ -40,6 +41,10 @@ pub fn handle_signal() {
 pub fn serve() -> Result<()> {
     backend::clear_interrupt();
     super::locks::end_if_lost();
+    // In a wait of this library, the session may have an open question.
+    if !wait::is_waiting() && channel::phase() == Phase::Open && backend::holds_transaction() {
+        fairness::give_up_if_due()?;
+    }
     let id = transaction::local_id();
     if id == 0 || !abort_request::is_made() && DOOMED.get() != id {
         return Ok(());

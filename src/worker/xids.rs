@@ -25,3 +25,12 @@ pub fn warn(uses: sys::PgrXidUses) -> Result<bool> {
     let message = c"transaction IDs differ between the members of a replication group";
     elog::warn(message, detail, hint).map(|()| true)
 }
+
+/// Called before a query is planned that reads both `xmin` and a snapshot, with ids of the group.
+pub fn warn_of_horizon() -> Result<()> {
+    elog::warn(
+        c"a snapshot lists only the open transactions that have asked for their IDs",
+        c"The query compares xmin with a snapshot. A reader that does so may pass rows whose writers commit later.",
+        c"Turn \"replication_early_xids\" on for this database.",
+    )
+}

@@ -90,6 +90,10 @@ pub enum Plant {
     ReturnsUsedValue,
     /// A home answers "busy" to each request that does not wait.
     RefusesFreeLocks,
+    /// A lock is refused without a question to its holder's member.
+    TrustsOwnCopy,
+    /// A transaction is not marked as ending when its changeset is sent.
+    EndsUnmarked,
 }
 
 /// The kind of group that a seed runs.

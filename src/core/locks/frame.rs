@@ -4,9 +4,9 @@
 
 use super::ahead::{Ahead, Grant, Values};
 use super::job::Job;
-use super::key::{Held, Lock, Mode, Space};
+use super::key::{Held, Lock, Mode, Owner, Space};
 use super::loan::{Loan, LoanRequest, Return};
-use super::request::{Acquire, Answer, WaitPolicy};
+use super::request::{Acquire, Answer, Doubt, WaitPolicy};
 use super::stock::Cursor;
 use super::survey::{Findings, Scope};
 use crate::codec::{Codec, fields, variants};
@@ -112,6 +112,17 @@ pub enum Message {
         gid: Gid,
         held: Vec<Held>,
     },
+    /// Goes before the request with this ticket, which must be refused for no ended transaction.
+    Doubt { ticket: Ticket, doubt: Doubt },
+    /// Asks a member to answer when those of these sessions that are ending have released their
+    /// locks. No slots stand for all that have locks of rows.
+    Confirm {
+        asker: Owner,
+        doubt: Doubt,
+        slots: Vec<u32>,
+    },
+    /// The answer to that. The rows of those that have committed are free with `gid`.
+    Confirmed { asker: Owner, since: u64, gid: Gid },
 }
 
 variants!(Message {
@@ -139,6 +150,9 @@ variants!(Message {
     22 => Return { loan },
     23 => ReportPart { shard, gid, held },
     24 => Fetch { space },
+    25 => Doubt { ticket, doubt },
+    26 => Confirm { asker, doubt, slots },
+    27 => Confirmed { asker, since, gid },
 });
 
 /// What a manager sends another in one go.

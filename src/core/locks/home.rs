@@ -34,6 +34,23 @@ impl Waiter {
         }
     }
 
+    /// A request for one lock that is only looked at.
+    pub fn for_lock(owner: Owner, lock: Lock, wait_policy: WaitPolicy) -> Waiter {
+        let request = Acquire {
+            locks: Locks::first_of(&[lock]),
+            wait_policy,
+            keeps: true,
+        };
+        Waiter::new(owner, 0, 0, request)
+    }
+
+    /// The locks that must be free. No row is, while another member has its whole relation.
+    fn needs(&self) -> impl Iterator<Item = Lock> {
+        let (locks, space) = (&self.request.locks, self.request.locks.space());
+        let whole = (space.is_relation()).then(|| Lock::new(space, 0, Mode::Whole));
+        whole.into_iter().chain(locks.iter().copied())
+    }
+
     /// The request's place in a queue.
     fn place(&self, queue: &[Waiter]) -> usize {
         queue.partition_point(|other| other.arrival < self.arrival)
@@ -73,8 +90,8 @@ impl Holders {
     fn blockers(&self, waiter: &Waiter, lock: Lock) -> impl Iterator<Item = (Mode, Owner)> {
         let is_tried = waiter.request.wait_policy == WaitPolicy::Try {} && lock.mode != Mode::Whole;
         // A session of the same member whose mode conflicts with one that the owner has is still
-        // waiting for it there.
-        let own = match is_tried && !lock.key.space.is_relation() {
+        // waiting for it there, or has an equal row without a key.
+        let own = match is_tried {
             true => self.modes_of(waiter.owner),
             false => SmallVec::new(),
         };
@@ -182,9 +199,6 @@ impl Home {
         waiter: &Waiter,
         queued: Option<(Key, &Holders, &[Waiter])>,
     ) -> Option<Key> {
-        let locks = &waiter.request.locks;
-        let whole = Lock::new(locks.space(), 0, Mode::Whole);
-        let whole = locks.space().is_relation().then_some(whole);
         let is_blocked = |lock: &Lock| match queued {
             Some((key, holders, ahead)) if key == lock.key => {
                 holders.keep_out(waiter, *lock, ahead)
@@ -195,26 +209,25 @@ impl Home {
                 self.holders(table, lock.key).keep_out(waiter, *lock, ahead)
             }
         };
-        (whole.into_iter().chain(locks.iter().copied()))
-            .find(is_blocked)
-            .map(|lock| lock.key)
+        waiter.needs().find(is_blocked).map(|lock| lock.key)
     }
 
-    /// Whether a request for this lock would be granted at once.
-    pub fn is_free(
-        &self,
-        table: &Table<'_>,
-        owner: Owner,
-        lock: Lock,
-        wait_policy: WaitPolicy,
-    ) -> bool {
-        let request = Acquire {
-            locks: Locks::first_of(&[lock]),
-            wait_policy,
-            keeps: true,
-        };
-        let waiter = Waiter::new(owner, 0, 0, request);
-        self.obstacle(table, &waiter, None).is_none()
+    /// The sessions that keep a new request from these locks, as holders or as earlier waiters.
+    pub fn rivals(&self, table: &Table<'_>, waiter: &Waiter) -> Vec<Owner> {
+        let mut all = Vec::new();
+        for lock in waiter.needs() {
+            let holders = self.holders(table, lock.key);
+            let queue = self.queues.get(&lock.key).map_or(&[][..], Vec::as_slice);
+            let rivals =
+                (holders.blockers(waiter, lock)).chain(holders.rivals(waiter, lock, queue));
+            all.extend(rivals.map(|(_, owner)| owner));
+        }
+        all
+    }
+
+    /// Whether a new request would be granted at once.
+    pub fn is_free(&self, table: &Table<'_>, waiter: &Waiter) -> bool {
+        self.obstacle(table, waiter, None).is_none()
     }
 
     /// The ids of the keys of a relation that anybody awaits, or that a member other than

@@ -110,6 +110,12 @@ impl SharedLockState {
         }
     }
 
+    /// Whether the directory gives this member a read lease. It may have lapsed.
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
+        self.has_lease.load(Relaxed)
+    }
+
     /// Whether other members may hold locks, too.
     #[must_use]
     pub fn has_peers(&self) -> bool {
@@ -286,6 +292,34 @@ impl SharedLockState {
     }
 }
 
+/// How a transaction ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum End {
+    /// Its last changeset is with the group, so any member may show it.
+    Ordered = 1,
+    /// It is rolled back, or commits without a changeset.
+    Local = 2,
+}
+
+/// A transaction of a session, and how far it is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Progress(u32);
+
+impl Progress {
+    /// The bits of an [`End`]. The others count the session's transactions.
+    const END: u32 = 3;
+
+    /// `None` while the transaction runs.
+    #[must_use]
+    pub const fn end(self) -> Option<End> {
+        match self.0 & Progress::END {
+            0 => None,
+            1 => Some(End::Ordered),
+            _ => Some(End::Local),
+        }
+    }
+}
+
 /// What a session tells its manager without a message.
 #[repr(C)]
 #[derive(Debug, Default)]
@@ -303,6 +337,8 @@ pub struct BackendLockState {
     is_waiting: AtomicBool,
     /// The session's PID while it asks for a lock that it will give up without an error; else 0.
     yielding_pid: AtomicU32,
+    /// A [`Progress`].
+    progress: AtomicU32,
 }
 
 impl BackendLockState {
@@ -397,6 +433,35 @@ impl BackendLockState {
     #[must_use]
     pub fn is_yielding(&self, pid: u32) -> bool {
         self.yielding_pid.load(SeqCst) == pid
+    }
+
+    /// Says that the transaction waits for no session any more, and is going to release its locks.
+    /// This must come before anything that reveals its end.
+    pub fn begin_end(&self, end: End) {
+        let count = self.progress.load(Relaxed) & !Progress::END;
+        self.progress.store(count | end as u32, SeqCst);
+    }
+
+    /// Says that it has released them in the table and in PostgreSQL's lock manager. The session
+    /// looks at [`BackendLockState::take_watch`] afterwards.
+    pub fn finish_end(&self) {
+        let progress = self.progress.load(Relaxed);
+        if progress & Progress::END != 0 {
+            let next = (progress | Progress::END).wrapping_add(1);
+            self.progress.store(next, SeqCst);
+        }
+    }
+
+    /// The session's current transaction.
+    #[must_use]
+    pub fn progress(&self) -> Progress {
+        Progress(self.progress.load(SeqCst))
+    }
+
+    /// Whether a transaction was ending, and has not finished yet.
+    #[must_use]
+    pub fn is_still_ending(&self, before: Progress) -> bool {
+        before.end().is_some() && (self.progress().0 ^ before.0) & !Progress::END == 0
     }
 
     /// Returns false if the session was watched already.

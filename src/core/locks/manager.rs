@@ -11,6 +11,7 @@ mod maintenance_workers;
 mod prefetch;
 mod promises;
 mod questions;
+mod refusals;
 mod surveys;
 mod ticks;
 mod unused;
@@ -109,6 +110,7 @@ pub struct Manager<S> {
     remote_locks: RemoteLocks,
     granting: granting::State,
     prefetch: prefetch::State,
+    refusals: refusals::State,
     borrowing: borrowing::State,
     lending: lending::State,
     /// Values of sequences on their way back to a stock. They outlast fencing tokens.
@@ -141,6 +143,7 @@ impl<S: Server> Manager<S> {
             remote_locks: RemoteLocks::new(me),
             granting: granting::State::default(),
             prefetch: prefetch::State::default(),
+            refusals: refusals::State::default(),
             borrowing: borrowing::State::default(),
             lending: lending::State::default(),
             unused: Vec::new(),
@@ -180,6 +183,7 @@ impl<S: Server> Manager<S> {
         is_unused
             && self.pending.is_empty()
             && self.prefetch.is_idle()
+            && self.refusals.is_idle()
             && self.borrowing.is_idle()
             && self.lending.is_idle()
             && self.home.is_empty()
@@ -290,6 +294,13 @@ impl<S: Server> Manager<S> {
             Message::Recall {} => self.recalled(from),
             Message::Extend {} => self.extended(from),
             Message::Return { loan } => self.returned(from, version, loan),
+            Message::Doubt { ticket, doubt } => self.doubted(from, ticket, doubt),
+            Message::Confirm {
+                asker,
+                doubt,
+                slots,
+            } => self.asked_to_confirm(from, asker, doubt, slots),
+            Message::Confirmed { asker, since, gid } => self.was_confirmed(from, asker, since, gid),
             Message::Search { ticket } => self.search(from, ticket),
             Message::Survey { id, scope } => {
                 let findings = self.findings(scope);
@@ -304,7 +315,11 @@ impl<S: Server> Manager<S> {
     }
 
     fn send(&mut self, to: MemberId, message: Message) {
-        let version = self.directory.version;
+        self.send_as_of(self.directory.version, to, message);
+    }
+
+    /// Sends a message that was made for this version of the directory.
+    fn send_as_of(&mut self, version: u64, to: MemberId, message: Message) {
         if to == self.me {
             self.own.push_back((version, message));
         } else if let Some(link) = self.links.get_mut(&to) {

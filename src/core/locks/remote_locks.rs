@@ -107,6 +107,20 @@ impl RemoteLocks {
         }
     }
 
+    /// The sessions that keep a new request from its lock, whether that is weak or strong.
+    pub fn rivals(&self, server: &impl Server, wait: LockWait, is_raised: bool) -> Vec<Owner> {
+        if is_raised {
+            let holders = self.weak_holders(server, wait.owner, wait.lock).into_iter();
+            let member = self.me;
+            return Vec::from_iter(holders.map(|Transaction { slot, .. }| Owner { member, slot }));
+        }
+        let same = (self.entries.iter()).filter(|e| e.wait.lock.key == wait.lock.key);
+        let mut ahead = RaisedBefore::new();
+        same.for_each(|other| other.line_up(server, &mut ahead));
+        let strong = self.remote_locks_of(server, wait, &ahead);
+        strong.map(|(owner, _)| owner).collect()
+    }
+
     /// Handles a request for a strong lock.
     pub fn raise(
         &mut self,
@@ -153,7 +167,7 @@ impl RemoteLocks {
             return false;
         }
         self.hold(server, owner, lock);
-        let is_free = self.weak_holders(server, owner, lock).is_empty();
+        let is_free = self.weak_holders(server, owner, lock).is_empty() && !has_resigned(server);
         if !is_free {
             self.lower(server, lock.key, Gid::ZERO, |h| h == (owner, lock.mode));
         }
@@ -172,16 +186,8 @@ impl RemoteLocks {
             wait,
             state: State::Kept,
         };
-        if wait_policy == (WaitPolicy::Try {}) {
-            let same = self
-                .entries
-                .iter()
-                .filter(|e| e.wait.lock.key == wait.lock.key);
-            let mut ahead = RaisedBefore::new();
-            same.for_each(|other| other.line_up(server, &mut ahead));
-            if self.remote_locks_of(server, wait, &ahead).next().is_some() {
-                return out.push(answer(&entry, Answer::Busy {}));
-            }
+        if wait_policy == (WaitPolicy::Try {}) && !self.rivals(server, wait, false).is_empty() {
+            return out.push(answer(&entry, Answer::Busy {}));
         }
         self.entries.push(entry);
         self.is_due = true;
@@ -329,7 +335,9 @@ impl RemoteLocks {
                     });
                     server.lock_state().last_remote_lock(lock.key.id)
                 }
-                State::Raised(_) | State::Draining(_) if self.awaited(server, entry).is_empty() => {
+                State::Raised(_) | State::Draining(_)
+                    if self.awaited(server, entry).is_empty() && !has_resigned(server) =>
+                {
                     last_gid
                 }
                 _ => {
@@ -401,6 +409,13 @@ impl RemoteLocks {
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.held.is_empty()
     }
+}
+
+/// A session that gives up on its verdict resigns, and then releases its weak locks. Its changeset
+/// may still pass. So strong locks wait for the end of the fencing token, whose GID covers that.
+fn has_resigned(server: &impl Server) -> bool {
+    let fencing_token = server.with_table(|table| table.fencing_token());
+    server.lock_state().has_resigned(fencing_token)
 }
 
 fn answer(entry: &Entry, answer: Answer) -> (MemberId, Ticket, Answer) {

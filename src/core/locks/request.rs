@@ -98,6 +98,26 @@ fields!(Acquire {
     keeps
 });
 
+/// What a session may know of ended transactions, when it asks for a lock without waiting. The lock
+/// is then refused only if its holder's member confirms that (`manager/refusals.rs`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Doubt {
+    /// The first question since the session could last learn of an end. A confirmation serves all
+    /// questions with the same number here.
+    pub since: u64,
+    /// The session's member shows this GID.
+    pub seen: Gid,
+    /// Whether a holder is awaited whose changeset is under way. Otherwise it runs until `seen`
+    /// includes it, as it does for the session's snapshots.
+    pub awaits_commits: bool,
+}
+
+fields!(Doubt {
+    since,
+    seen,
+    awaits_commits
+});
+
 /// A question of a session. It has one at a time, and a new one withdraws the last.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Question {
@@ -190,6 +210,11 @@ pub enum Question {
     },
     /// Says that the session needs no more loans. There is no answer.
     Return {},
+    /// Goes before the question or the request for prefetched locks with the same number.
+    Doubt {
+        /// What the session may know.
+        doubt: Doubt,
+    },
 }
 
 variants!(Question {
@@ -210,6 +235,7 @@ variants!(Question {
     15 => PutBack { values },
     16 => Borrow { space, is_sequence },
     17 => Return {},
+    18 => Doubt { doubt },
 });
 
 /// The answer to a [`Question`].

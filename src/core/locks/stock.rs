@@ -39,6 +39,12 @@ pub(super) struct Stock {
 }
 
 impl Stock {
+    /// How many values come before this one, if it is the next one or a later one.
+    fn steps_to(&self, value: i64) -> Option<u64> {
+        let way = value.checked_sub(self.next)?;
+        (way.checked_rem(self.step)? == 0).then(|| u64::try_from(way / self.step).ok())?
+    }
+
     fn skip(&mut self, count: u64) {
         self.next = (self.next).wrapping_add(self.step.wrapping_mul(count.cast_signed()));
         self.count -= count;
@@ -104,6 +110,8 @@ pub struct StockCell {
     stock: Stock,
     /// Number of a cell, from 1; 0 for none.
     chained: u32,
+    /// `since` and `next` of the stock when SQL last showed where the sequence stands.
+    shown: (Gid, i64),
 }
 
 /// The stocks of all sequences. If there are more than cells, one that is not used for long gives
@@ -160,10 +168,10 @@ impl Stocks<'_> {
         (self.chain(space)).find(|at| self.cells[*at].stock.space == space)
     }
 
-    fn link(&mut self, at: usize, stock: Stock) {
-        let bucket = self.bucket(stock.space);
+    fn link(&mut self, at: usize, cell: StockCell) {
+        let bucket = self.bucket(cell.stock.space);
         let chained = std::mem::replace(&mut self.chains[bucket], at as u32 + 1);
-        self.cells[at] = StockCell { stock, chained };
+        self.cells[at] = StockCell { chained, ..cell };
     }
 
     /// The place for another stock.
@@ -177,7 +185,7 @@ impl Stocks<'_> {
         let candidates = (hand..hand + CANDIDATES).map(|at| at % cells);
         let oldest = candidates.min_by_key(|at| self.cells[*at].stock.used);
         let at = oldest.expect("there are candidates");
-        let StockCell { stock, chained } = self.cells[at];
+        let StockCell { stock, chained, .. } = self.cells[at];
         let before = (self.chain(stock.space)).find(|c| self.cells[*c].chained as usize == at + 1);
         match before {
             Some(before) => self.cells[before].chained = chained,
@@ -187,19 +195,19 @@ impl Stocks<'_> {
     }
 
     fn cell(&mut self, space: Space) -> &mut Stock {
+        &mut self.whole_cell(space).stock
+    }
+
+    fn whole_cell(&mut self, space: Space) -> &mut StockCell {
         let at = self.find(space).unwrap_or_else(|| {
-            let at = self.vacate();
-            let stock = Stock {
-                space,
-                ..Stock::default()
-            };
-            self.link(at, stock);
+            let (at, mut cell) = (self.vacate(), StockCell::default());
+            cell.stock.space = space;
+            self.link(at, cell);
             at
         });
         self.head.clock += 1;
-        let stock = &mut self.cells[at].stock;
-        stock.used = self.head.clock;
-        stock
+        self.cells[at].stock.used = self.head.clock;
+        &mut self.cells[at]
     }
 
     /// Keeps only the stocks for which `stays` holds.
@@ -209,10 +217,10 @@ impl Stocks<'_> {
             self.chains[self.bucket(self.cells[at].stock.space)] = 0;
         }
         for at in 0..used {
-            let stock = self.cells[at].stock;
-            if stays(&stock) {
+            let cell = self.cells[at];
+            if stays(&cell.stock) {
                 let free = self.vacate();
-                self.link(free, stock);
+                self.link(free, cell);
             }
         }
     }
@@ -293,14 +301,17 @@ impl Stocks<'_> {
         values
     }
 
-    /// Takes back values that nobody has seen, if they are still the last ones handed out.
+    /// Takes back values that nobody has got, if they are still the last ones handed out, and SQL
+    /// has not shown them as used.
     pub(super) fn put_back(&mut self, values: Values, epoch: u64) {
-        let cell = self.cell(values.sequence);
-        if (cell.epoch, cell.since, cell.step) == (epoch, values.since, values.step)
-            && cell.next == values.nth(values.count)
+        let StockCell { stock, shown, .. } = self.whole_cell(values.sequence);
+        let is_shown = shown.0 == values.since && shown.1.cmp(&values.first) == values.step.cmp(&0);
+        if (stock.epoch, stock.since, stock.step) == (epoch, values.since, values.step)
+            && stock.next == values.nth(values.count)
+            && !is_shown
         {
-            cell.next = values.first;
-            cell.count += u64::from(values.count);
+            stock.next = values.first;
+            stock.count += u64::from(values.count);
         }
     }
 
@@ -350,12 +361,12 @@ impl Stocks<'_> {
         self.find(space).is_some()
     }
 
-    /// The next value, if all from there to `last` are unused.
+    /// The next value, if all from there to `last` are unused. Earlier ones never come back.
     pub(super) fn peek(&mut self, space: Space, last: i64) -> Option<i64> {
-        let mut rest = *self.cell(space);
-        let next = rest.next;
-        rest.skip(rest.count.checked_sub(1)?);
-        (rest.next == last).then_some(next)
+        let StockCell { stock, shown, .. } = self.whole_cell(space);
+        *shown = (stock.since, stock.next);
+        stock.steps_to(last).filter(|steps| *steps < stock.count)?;
+        Some(stock.next)
     }
 
     /// Whether this member knows in this epoch how many values are used.
@@ -375,9 +386,7 @@ impl Stocks<'_> {
         let cell = self.cell(space);
         let used = match from {
             Some(cursor) if cell.since > cursor.until => Some(0),
-            Some(cursor) => (cursor.next.checked_sub(cell.next))
-                .filter(|way| way.checked_rem(cell.step) == Some(0))
-                .and_then(|way| u64::try_from(way / cell.step).ok()),
+            Some(cursor) => cell.steps_to(cursor.next),
             None => None,
         };
         cell.skip(used.map_or(cell.count, |used| used.min(cell.count)));

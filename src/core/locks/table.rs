@@ -284,6 +284,23 @@ impl Table<'_> {
         true
     }
 
+    /// Reverses [`Table::adopt`], if this is the newest row lock of the session. Returns whether it
+    /// was.
+    pub fn set_aside(&mut self, slot: u32, lock: Lock) -> bool {
+        let at = self.lists[slot as usize].rows;
+        if at == NONE || self.records[at as usize].lock() != lock {
+            return false;
+        }
+        let record = self.unlink(at);
+        self.free(at);
+        match record.is_unreported {
+            true => self.link_unreported(slot, lock, true),
+            false => _ = self.link(slot, lock, true),
+        }
+        self.lists[slot as usize].prefetched_idle = 0;
+        true
+    }
+
     /// The prefetched locks of a session.
     pub fn prefetched_locks(&self, slot: u32) -> impl Iterator<Item = Lock> {
         self.listed(self.lists[slot as usize].prefetch)
@@ -668,6 +685,18 @@ impl Table<'_> {
     pub(super) fn releasing(&self) -> Vec<u32> {
         let slots = (0..).zip(self.lists.iter());
         (slots.filter_map(|(slot, lists)| (lists.released != NONE).then_some(slot))).collect()
+    }
+
+    /// Whether a slot is one of [`Table::releasing`].
+    pub(super) fn is_releasing(&self, slot: u32) -> bool {
+        self.lists[slot as usize].released != NONE
+    }
+
+    /// Slots that may have locks of rows, as far as their homes know.
+    pub(super) fn row_lockers(&self) -> Vec<u32> {
+        let has_any = |l: &Lists| [l.rows, l.prefetch, l.released] != [NONE; 3];
+        let slots = (0..).zip(self.lists.iter());
+        (slots.filter_map(|(slot, lists)| has_any(lists).then_some(slot))).collect()
     }
 
     /// All locks with their slots; those of rows only if `with_rows`.

@@ -53,8 +53,16 @@ typedef struct PgrOutside
 typedef struct PgrCalls
 {
 	List	   *symbols;		/* the names of those in C */
+	List	   *sequences;		/* that of each nextval(), or InvalidOid if it is computed */
 	bool		is_opaque;		/* it calls others, or has a node whose work is not known */
 } PgrCalls;
+
+/* Tells a statement from the functions and triggers that it calls. */
+typedef struct PgrCaller
+{
+	uintptr_t	context;
+	int			trigger_depth;
+} PgrCaller;
 
 /* A column of an INSERT that is just the next value of a sequence. */
 typedef struct PgrSerial
@@ -76,6 +84,7 @@ typedef struct PgrNode
 	bool		has_triggers;	/* such as those of foreign keys */
 	bool		takes_all;		/* a copy yields exactly its rows, in this member's own order */
 	bool		deletes;
+	bool		may_stop;		/* before its limit is reached */
 	/* What the planner expects of its child. */
 	double		startup_cost;
 	double		total_cost;
@@ -463,6 +472,8 @@ extern void pgr_shim_relation_tag(Oid database, Oid relation, LOCKTAG *out);
 extern int	pgr_shim_is_lock_free(Oid relation, LOCKMODE mode, bool *out, ErrorData **edata);
 extern int	pgr_shim_is_exclusive_awaited(bool *out, ErrorData **edata);
 extern int	pgr_shim_is_any_awaited(bool *out, ErrorData **edata);
+extern int	pgr_shim_hold_relation(Oid relation, int mode, ErrorData **edata);
+extern int	pgr_shim_release_held_relation(Oid relation, int mode, bool *out, ErrorData **edata);
 
 /* shim_maintenance.c */
 extern int	pgr_shim_swap_index_files(Oid newid, Oid oldid, ErrorData **edata);
@@ -609,7 +620,6 @@ extern int	pgr_shim_coordinator_begin(ErrorData **edata);
 extern bool pgr_shim_shutdown_requested(void);
 extern bool pgr_shim_take_reload(void);
 extern int	pgr_shim_reload(ErrorData **edata);
-extern void pgr_shim_sleep(long timeout_ms, uint32 wait_event);
 extern void pgr_shim_pause(long us, uint32 wait_event);
 extern int	pgr_shim_serve_barriers(ErrorData **edata);
 extern void pgr_shim_set_latch(uint32 slot);
@@ -661,7 +671,8 @@ extern bool pgr_shim_changed_environment(void);
 extern bool pgr_shim_is_computed(Relation index);
 extern bool pgr_shim_is_group_xids_set(void);
 extern bool pgr_shim_has_own_method(Relation index);
-extern int	pgr_shim_settings(bool with_privileged, List **out, ErrorData **edata);
+extern int	pgr_shim_runs_foreign_code(Oid relation, bool computes, bool *out, ErrorData **edata);
+extern int	pgr_shim_settings(bool with_privileged, bool with_custom, List **out, ErrorData **edata);
 extern int	pgr_shim_begin_settings(const char *const *assignments, int n, int *level, ErrorData **edata);
 extern int	pgr_shim_keep_settings(const char *const *assignments, int n, ErrorData **edata);
 extern int	pgr_shim_end_settings(int level, ErrorData **edata);
@@ -750,6 +761,7 @@ extern int	pgr_shim_volatile_calls(PlannedStmt *statement, PgrCalls *out, ErrorD
 extern Oid	pgr_shim_table_of_one_row(PlanState *root);
 extern int	pgr_shim_locking_nodes(PlanState *root, List **out, ErrorData **edata);
 extern int	pgr_shim_runs_user_code(const PgrNode *node, bool *out, ErrorData **edata);
+extern PgrCaller pgr_shim_caller(void);
 extern int64 pgr_shim_rows_needed(const PgrNode *node);
 
 /* shim_plan_rows.c */
@@ -837,6 +849,7 @@ extern Oid pgr_shim_user(void);
 
 /* shim_timer.c */
 extern int	pgr_shim_look_again_in(int milliseconds, ErrorData **edata);
+extern int	pgr_shim_look_every(void (*handler) (void), int milliseconds, ErrorData **edata);
 extern int	pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata);
 
 /* shim_login.c */
@@ -1006,6 +1019,13 @@ typedef struct PgrXidUses
 } PgrXidUses;
 
 extern void pgr_shim_watch_xids(void);
+
+/* shim_news.c */
+extern uint64 pgr_shim_news(void);
+extern void pgr_shim_sleep(long timeout_ms, uint32 wait_event);
+extern void pgr_shim_watch_functions(void);
+extern bool pgr_shim_checks_foreign_key(void);
+extern bool pgr_shim_waits_for_others(void);
 
 /* shim_ctid.c */
 extern void pgr_shim_forget_plans(void);

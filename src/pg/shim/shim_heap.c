@@ -321,10 +321,27 @@ pgr_shim_inheritors(Oid relid, List **out, ErrorData **edata)
 	GUARD(*out = find_all_inheritors(relid, NoLock, NULL));
 }
 
+static void
+all_relations_changed(Datum callback, int cache, uint32 hash)
+{
+	((RelcacheCallbackFunction) DatumGetPointer(callback)) ((Datum) 0, InvalidOid);
+}
+
+static void
+on_relcache(RelcacheCallbackFunction callback)
+{
+	static const int caches[] = {CLAOID, AMOPOPID, AMPROCNUM};
+
+	CacheRegisterRelcacheCallback(callback, (Datum) 0);
+	for (int i = 0; i < lengthof(caches); i++)
+		CacheRegisterSyscacheCallback(caches[i], all_relations_changed, PointerGetDatum((void *) callback));
+}
+
+/* Any relation may hash its keys in another way when operator classes have changed. */
 int
 pgr_shim_on_relcache(RelcacheCallbackFunction callback, ErrorData **edata)
 {
-	GUARD(CacheRegisterRelcacheCallback(callback, (Datum) 0));
+	GUARD(on_relcache(callback));
 }
 
 /* ---------------- values ---------------- */
@@ -1016,6 +1033,8 @@ helper_start(Oid database)
 {
 	char	   *settings;
 
+	/* Connecting takes a transaction, too. */
+	SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	settings = save_settings();
 	BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
 											  BGWORKER_BYPASS_ALLOWCONN | BGWORKER_BYPASS_ROLELOGINCHECK);

@@ -242,3 +242,46 @@ pgr_shim_is_any_awaited(bool *out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = is_awaited(false));
 }
+
+/* Calls a function of lmgr.c for the transaction as a whole. */
+static void
+for_transaction(void (*function) (Oid, LOCKMODE), Oid relation, LOCKMODE mode)
+{
+	ResourceOwner owner = CurrentResourceOwner;
+
+	CurrentResourceOwner = TopTransactionResourceOwner;
+	PG_TRY();
+	{
+		function(relation, mode);
+	}
+	PG_FINALLY();
+	{
+		CurrentResourceOwner = owner;
+	}
+	PG_END_TRY();
+}
+
+int
+pgr_shim_hold_relation(Oid relation, int mode, ErrorData **edata)
+{
+	PGR_GUARD(edata, for_transaction(LockRelationOid, relation, mode));
+}
+
+static bool
+release_held(Oid relation, LOCKMODE mode)
+{
+	const LOCALLOCK *awaited = GetAwaitedLock();
+
+	/* The release could remove the PROCLOCK with which this process is in the queue. */
+	if (awaited != NULL && awaited->tag.lock.locktag_type == LOCKTAG_RELATION &&
+		awaited->tag.lock.locktag_field2 == relation)
+		return false;
+	for_transaction(UnlockRelationOid, relation, mode);
+	return true;
+}
+
+int
+pgr_shim_release_held_relation(Oid relation, int mode, bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = release_held(relation, mode));
+}

@@ -22,6 +22,7 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/clauses.h"
 #include "utils/datum.h"
+#include "utils/expandeddatum.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrtab.h"
 #include "utils/lsyscache.h"
@@ -198,16 +199,23 @@ is_plain_node(Node *node, const Scope *scope)
 	}
 }
 
+/*
+ * The result of an InitPlan may be freed, so it is copied.  What the statement
+ * was given outlasts it, and may be much larger than the part that it uses.
+ */
 static Node *
 constant_for(const Param *param, Datum value, bool is_null)
 {
-	int16		length;
-	bool		by_value;
+	Const	   *constant = makeNullConst(param->paramtype, param->paramtypmod, param->paramcollid);
 
-	get_typlenbyval(param->paramtype, &length, &by_value);
-	return (Node *) makeConst(param->paramtype, param->paramtypmod, param->paramcollid, length,
-							  is_null ? (Datum) 0 : datumCopy(value, by_value, length),
-							  is_null, by_value);
+	if (!is_null)
+	{
+		constant->constisnull = false;
+		constant->constvalue = param->paramkind == PARAM_EXTERN ?
+			MakeExpandedObjectReadOnly(value, false, constant->constlen) :
+			datumCopy(value, constant->constbyval, constant->constlen);
+	}
+	return (Node *) constant;
 }
 
 /* The value of a parameter, if it has one without any work.  Otherwise the parameter itself. */

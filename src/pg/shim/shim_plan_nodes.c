@@ -7,12 +7,14 @@
 #include "access/htup_details.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
+#include "commands/copy.h"
 #include "commands/explain_format.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "replication/postgres_r_ahead.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
@@ -45,6 +47,22 @@ pgr_shim_on_query_end(EState *estate, MemoryContextCallbackFunction function, Er
 
 /* ---------------- what a plan calls ---------------- */
 
+/* The sequence that a call names by a constant, if it does. */
+static Oid
+named_sequence(Node *node)
+{
+	Const	   *first;
+
+	if (IsA(node, NextValueExpr))
+		return ((NextValueExpr *) node)->seqid;
+	if (!IsA(node, FuncExpr) || list_length(((FuncExpr *) node)->args) != 1)
+		return InvalidOid;
+	first = linitial(((FuncExpr *) node)->args);
+	if (!IsA(first, Const) || first->consttype != REGCLASSOID || first->constisnull)
+		return InvalidOid;
+	return DatumGetObjectId(first->constvalue);
+}
+
 static bool
 note_function(Oid function, void *context)
 {
@@ -76,6 +94,8 @@ note_calls(Node *node, PgrCalls *calls)
 	if (node == NULL)
 		return false;
 	check_functions_in_node(node, note_function, calls);
+	if (IsA(node, NextValueExpr) || (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == F_NEXTVAL))
+		calls->sequences = lappend_oid(calls->sequences, named_sequence(node));
 	return expression_tree_walker(node, note_calls, calls);
 }
 
@@ -180,22 +200,6 @@ pgr_shim_volatile_calls(PlannedStmt *statement, PgrCalls *out, ErrorData **edata
 }
 
 /* ---------------- the nodes that lock rows ---------------- */
-
-/* The sequence that a call names by a constant, if it does. */
-static Oid
-named_sequence(Node *node)
-{
-	Const	   *first;
-
-	if (IsA(node, NextValueExpr))
-		return ((NextValueExpr *) node)->seqid;
-	if (!IsA(node, FuncExpr) || list_length(((FuncExpr *) node)->args) != 1)
-		return InvalidOid;
-	first = linitial(((FuncExpr *) node)->args);
-	if (!IsA(first, Const) || first->consttype != REGCLASSOID || first->constisnull)
-		return InvalidOid;
-	return DatumGetObjectId(first->constvalue);
-}
 
 /* The call of nextval() that an entry of a target list consists of, if it does. */
 static Node *
@@ -388,6 +392,18 @@ pgr_shim_runs_user_code(const PgrNode *node, bool *out, ErrorData **edata)
 	PGR_GUARD(edata, *out = runs_user_code(node));
 }
 
+/* Does an expression of ON CONFLICT DO UPDATE read this column of EXCLUDED? */
+static bool
+reads_excluded(Node *node, TargetEntry *column)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Var))
+		return ((Var *) node)->varno == INNER_VAR &&
+			(((Var *) node)->varattno == column->resno || type_is_rowtype(((Var *) node)->vartype));
+	return expression_tree_walker(node, reads_excluded, column);
+}
+
 /*
  * Describes a ModifyTable node.  Returns whether it may take its locks in more than
  * one request.
@@ -413,7 +429,10 @@ describe_modify_table(ModifyTableState *state, PgrNode *node)
 		{
 			Node	   *call = serial_call(entry);
 
-			if (call != NULL && node->nserials < lengthof(node->serials))
+			/* A value that was drawn ahead may be older than the one that it would replace. */
+			if (call != NULL && node->nserials < lengthof(node->serials) &&
+				!(has_many_rows(child) &&
+				  reads_excluded((Node *) ((ModifyTable *) state->ps.plan)->onConflictSet, entry)))
 				node->serials[node->nserials++] = (PgrSerial)
 				{
 					.column = entry->resno,
@@ -433,17 +452,23 @@ typedef struct Ancestors
 	List	   *initplans;
 	LimitState *limit;			/* counts exactly the node's rows */
 	bool		may_stop;		/* before the node's last row */
+	bool		may_stop_limit; /* before the last row of that limit */
+	Bitmapset **brief_ctes;		/* the plans of WITH queries whose rows may not all be read */
 	List	  **found;
 } Ancestors;
 
 /* Is this the plan of a subquery whose rows may not all be read? */
 static bool
-is_brief_subplan(const PlanState *state, List *subplans)
+is_brief_subplan(const PlanState *state, List *subplans, const Bitmapset *brief_ctes)
 {
 	foreach_node(SubPlanState, subplan, subplans)
-		if (subplan->planstate == state)
-			return subplan->subplan->subLinkType != CTE_SUBLINK &&
-				subplan->subplan->subLinkType != ARRAY_SUBLINK && !subplan->subplan->useHashTable;
+	{
+		if (subplan->planstate != state)
+			continue;
+		if (subplan->subplan->subLinkType == CTE_SUBLINK)
+			return bms_is_member(subplan->subplan->plan_id, brief_ctes);
+		return subplan->subplan->subLinkType != ARRAY_SUBLINK && !subplan->subplan->useHashTable;
+	}
 	return false;
 }
 
@@ -459,10 +484,16 @@ find_nodes(PlanState *state, Ancestors *above)
 		if (state != outerPlanState(parent) || !(IsA(parent, LimitState) || IsA(parent, ResultState)))
 			below.limit = NULL;
 		else if (IsA(parent, LimitState))
+		{
 			below.limit = (LimitState *) parent;
-		below.may_stop |= IsA(parent, LimitState) || is_brief_subplan(state, parent->initPlan) ||
-			is_brief_subplan(state, parent->subPlan);
+			below.may_stop_limit = above->may_stop;
+		}
+		below.may_stop |= IsA(parent, LimitState) ||
+			is_brief_subplan(state, parent->initPlan, *above->brief_ctes) ||
+			is_brief_subplan(state, parent->subPlan, *above->brief_ctes);
 	}
+	if (IsA(state, CteScanState) && below.may_stop)
+		*above->brief_ctes = bms_add_member(*above->brief_ctes, ((CteScan *) state->plan)->ctePlanId);
 	below.parent = state;
 	below.initplans = list_concat_copy(above->initplans, state->initPlan);
 
@@ -482,6 +513,7 @@ find_nodes(PlanState *state, Ancestors *above)
 
 		node.initplans = below.initplans;
 		node.limit = below.limit;
+		node.may_stop = below.may_stop_limit;
 		node.startup_cost = child->startup_cost;
 		node.total_cost = child->total_cost;
 		node.rows = child->plan_rows;
@@ -494,9 +526,17 @@ static List *
 locking_nodes(PlanState *root)
 {
 	MemoryContext old = MemoryContextSwitchTo(root->state->es_query_cxt);
-	List	   *found = NIL;
+	List	   *found;
+	Bitmapset  *brief_ctes = NULL;
+	int			known;
 
-	find_nodes(root, &(Ancestors) {.found = &found});
+	/* The plan of a WITH query comes before its readers. */
+	do
+	{
+		found = NIL;
+		known = bms_num_members(brief_ctes);
+		find_nodes(root, &(Ancestors) {.brief_ctes = &brief_ctes, .found = &found});
+	} while (bms_num_members(brief_ctes) > known);
 	MemoryContextSwitchTo(old);
 	return found;
 }
@@ -527,12 +567,30 @@ pgr_shim_table_of_one_row(PlanState *root)
 	return RelationGetRelid(state->resultRelInfo->ri_RelationDesc);
 }
 
-/* How many more rows the LIMIT of a node takes; -1 if it has none.  Raises nothing. */
+/* What runs now.  A function or a trigger that a statement calls changes it. */
+PgrCaller
+pgr_shim_caller(void)
+{
+	LOCAL_FCINFO(call, 0);
+	const ErrorContextCallback *context = error_context_stack;
+
+	if (context != NULL && context->callback == CopyFromErrorCallback)
+		context = context->previous;
+	return (PgrCaller)
+	{
+		.context = (uintptr_t) context,
+		.trigger_depth = DatumGetInt32(pg_trigger_depth(call)),
+	};
+}
+
+/* How many more rows the LIMIT of a node is sure to take; -1 if it has none.  Raises nothing. */
 int64
 pgr_shim_rows_needed(const PgrNode *node)
 {
 	const LimitState *limit = node->limit;
 
+	if (limit != NULL && node->may_stop)
+		return Max(limit->offset + 1 - limit->position, 1);
 	if (limit == NULL || limit->noCount || limit->count > PG_INT64_MAX - limit->offset)
 		return -1;
 	return Max(limit->offset + limit->count - limit->position, 1);

@@ -383,6 +383,8 @@ pgr_shim_rebuild(Oid indexid, ErrorData **edata)
 static void
 connect_as_superuser(Oid database)
 {
+	/* Connecting takes a transaction, too. */
+	SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
 											  BGWORKER_BYPASS_ALLOWCONN | BGWORKER_BYPASS_ROLELOGINCHECK);
 	StartTransactionCommand();

@@ -363,19 +363,6 @@ pgr_shim_reload(ErrorData **edata)
 	PGR_GUARD(edata, ProcessConfigFile(PGC_SIGHUP));
 }
 
-/*
- * Sleeps until the latch is set or the time is over; a negative time means no
- * limit.  Never raises.  If the postmaster dies, the process ends.
- */
-void
-pgr_shim_sleep(long timeout_ms, uint32 wait_event)
-{
-	(void) WaitLatch(MyLatch,
-					 WL_LATCH_SET | WL_EXIT_ON_PM_DEATH | (timeout_ms >= 0 ? WL_TIMEOUT : 0),
-					 timeout_ms, wait_event);
-	ResetLatch(MyLatch);
-}
-
 /* Ends early for nothing, so it must be short. */
 void
 pgr_shim_pause(long us, uint32 wait_event)

@@ -3,10 +3,12 @@
  *
  * Functions that can raise return 0, or 1 with the error in *edata.
  */
-#include "shim.h"
+#include "shim_guess.h"
 
 #include "access/htup_details.h"
+#include "access/relation.h"
 #include "access/xact.h"
+#include "catalog/pg_am.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_index.h"
 #include "miscadmin.h"
@@ -14,6 +16,7 @@
 #include "storage/lwlock.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
+#include "utils/plancache.h"
 #include "utils/rel.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
@@ -56,6 +59,41 @@ pgr_shim_has_own_method(Relation index)
 }
 
 static bool
+runs_foreign_code(Oid relid, bool computes)
+{
+	Relation	rel = OidIsValid(relid) ? try_relation_open(relid, AccessShareLock) : NULL;
+	bool		runs;
+
+	if (rel == NULL)
+		return false;
+	runs = pgr_shim_has_own_method(rel);
+	if (rel->rd_rel->relkind == RELKIND_INDEX)
+	{
+		/* VACUUM summarizes the new pages of a BRIN index. */
+		if (computes || rel->rd_rel->relam == BRIN_AM_OID)
+			runs |= pgr_shim_is_computed(rel) || !pgr_is_inert_index(rel);
+	}
+	else if (rel->rd_rel->relkind != RELKIND_PARTITIONED_INDEX)
+	{
+		runs |= computes && RelationGetStatExtList(rel) != NIL;
+		foreach_oid(index, RelationGetIndexList(rel))
+			runs |= runs_foreign_code(index, computes);
+	}
+	relation_close(rel, AccessShareLock);
+	return runs;
+}
+
+/*
+ * May maintenance of a table or an index run code of a user or an extension?
+ * Unless it computes, it only removes what is dead.
+ */
+int
+pgr_shim_runs_foreign_code(Oid relation, bool computes, bool *out, ErrorData **edata)
+{
+	GUARD(*out = runs_foreign_code(relation, computes));
+}
+
+static bool
 travels(const struct config_generic *setting)
 {
 	if ((setting->context != PGC_USERSET && setting->context != PGC_SUSET) ||
@@ -71,7 +109,7 @@ travels(const struct config_generic *setting)
 }
 
 static List *
-settings(bool with_privileged)
+settings(bool with_privileged, bool with_custom)
 {
 	int			n;
 	struct config_generic **all = get_guc_variables(&n);
@@ -85,7 +123,8 @@ settings(bool with_privileged)
 			 (all[i]->scontext == PGC_SUSET || all[i]->scontext == PGC_SU_BACKEND));
 		const char	mark[] = {is_privileged ? PRIVILEGED : '\0', '\0'};
 
-		if (travels(all[i]) && (with_privileged || !is_privileged))
+		if (travels(all[i]) && (with_privileged || !is_privileged) &&
+			(with_custom || strchr(all[i]->name, GUC_QUALIFIER_SEPARATOR) == NULL))
 			list = lappend(list, psprintf("%s%s=%s", mark, all[i]->name,
 										  GetConfigOption(all[i]->name, false, false)));
 	}
@@ -95,9 +134,9 @@ settings(bool with_privileged)
 
 /* The settings of this session, each as "name=value". */
 int
-pgr_shim_settings(bool with_privileged, List **out, ErrorData **edata)
+pgr_shim_settings(bool with_privileged, bool with_custom, List **out, ErrorData **edata)
 {
-	GUARD(*out = settings(with_privileged));
+	GUARD(*out = settings(with_privileged, with_custom));
 }
 
 /*
@@ -126,6 +165,8 @@ forget_placeholders(void)
 static void
 assign(const char *const *assignments, int n, GucAction action)
 {
+	/* A function's plans have its literals as earlier settings have read them. */
+	ResetPlanCache();
 	forget_placeholders();
 	for (int i = 0; i < n; i++)
 	{
@@ -176,7 +217,7 @@ pgr_shim_keep_settings(const char *const *assignments, int n, ErrorData **edata)
 int
 pgr_shim_end_settings(int level, ErrorData **edata)
 {
-	GUARD(AtEOXact_GUC(false, level));
+	GUARD(AtEOXact_GUC(false, level); ResetPlanCache());
 }
 
 bool

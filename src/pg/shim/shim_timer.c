@@ -79,6 +79,16 @@ pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata)
 	PGR_GUARD(edata, set_timer(&timer, milliseconds, true));
 }
 
+/* The same with a second timer. */
+int
+pgr_shim_look_every(void (*handler) (void), int milliseconds, ErrorData **edata)
+{
+	static Timer timer;
+
+	timer.handler = handler;
+	PGR_GUARD(edata, set_timer(&timer, milliseconds, true));
+}
+
 /* Has a signal handler called once, or with 0 not at all. */
 void
 pgr_set_guess_timer(void (*handler) (void), int milliseconds)

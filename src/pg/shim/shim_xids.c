@@ -21,6 +21,7 @@
 extern bool pgr_knows_of_xids;
 extern bool pgr_knows_of_ctids;
 extern void pgr_plans_xids(PgrXidUses uses);
+extern void pgr_plans_horizon(void);
 extern void pgr_plans_repeatable_sample(void);
 
 typedef struct Walk
@@ -28,6 +29,7 @@ typedef struct Walk
 	List	   *queries;		/* the innermost comes first */
 	bool		is_stored;		/* may the value go into a shared table? */
 	bool		minds_ctids;
+	bool		minds_all;		/* also what an expression uses up */
 	PgrXidUses	uses;
 } Walk;
 
@@ -104,7 +106,7 @@ visit(Node *node, Walk *walk)
 {
 	bool		was_stored = walk->is_stored;
 
-	if (node == NULL || is_closed(node))
+	if (node == NULL || (!walk->minds_all && is_closed(node)))
 		return false;
 	if (IsA(node, Var))
 	{
@@ -151,6 +153,17 @@ visit(Node *node, Walk *walk)
 }
 
 static bool
+calls_snapshot_function(Node *node, void *unused)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, calls_snapshot_function, NULL, QTW_IGNORE_JOINALIASES);
+	return (IsA(node, FuncExpr) && is_snapshot_function(((FuncExpr *) node)->funcid)) ||
+		expression_tree_walker(node, calls_snapshot_function, NULL);
+}
+
+static bool
 warns(void)
 {
 	return replication_xid_warning && pgr_replicated() && pgr_shim_runs_sql();
@@ -177,7 +190,8 @@ plan_scan(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
 static PlannedStmt *
 plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
-	bool		minds_xids = !pgr_knows_of_xids && warns() && !pgr_has_group_xids();
+	bool		may_warn = !pgr_knows_of_xids && warns();
+	bool		minds_xids = may_warn && !pgr_has_group_xids();
 	Walk		walk = {.minds_ctids = minds_ctids() && pgr_names_ctid((Node *) query, NULL)};
 
 	/* A trigger assigns to its row without a statement that names the table. */
@@ -186,6 +200,13 @@ plan(Query *query, const char *text, int options, ParamListInfo parameters)
 		visit((Node *) query, &walk);
 	if (minds_xids)
 		pgr_plans_xids(walk.uses);
+	else if (may_warn && !replication_early_xids && calls_snapshot_function((Node *) query, NULL))
+	{
+		walk = (Walk) {.minds_all = true};
+		visit((Node *) query, &walk);
+		if (walk.uses.reads_xmin)
+			pgr_plans_horizon();
+	}
 	return standard_planner(query, text, options, parameters);
 }
 

@@ -41,7 +41,7 @@ pub(super) fn verdict(
     unsafe {
         Ok(match (*statement).type_ {
             sys::T_TransactionStmt => Allowed,
-            sys::T_VariableSetStmt if sets_role(node(statement)) => {
+            sys::T_VariableSetStmt if names_object(node(statement)) => {
                 consistency::before_statement_without_snapshot()?;
                 Allowed
             }
@@ -230,11 +230,21 @@ pub(super) fn verdict(
     }
 }
 
-/// SET ROLE or SET SESSION AUTHORIZATION, with a name.
-fn sets_role(set: &sys::VariableSetStmt) -> bool {
-    // SAFETY: a SET with a value names its setting.
-    set.kind == sys::VAR_SET_VALUE
-        && [c"role", c"session_authorization"].contains(&unsafe { CStr::from_ptr(set.name) })
+/// Whether a SET has a value that PostgreSQL looks up in a catalog.
+fn names_object(set: &sys::VariableSetStmt) -> bool {
+    const SETTINGS: [&CStr; 6] = [
+        c"default_table_access_method",
+        c"default_tablespace",
+        c"default_text_search_config",
+        c"role",
+        c"session_authorization",
+        c"temp_tablespaces",
+    ];
+    set.kind == sys::VAR_SET_VALUE && {
+        // SAFETY: a SET with a value names its setting.
+        let name = unsafe { CStr::from_ptr(set.name) }.to_bytes();
+        (SETTINGS.iter()).any(|setting| setting.to_bytes().eq_ignore_ascii_case(name))
+    }
 }
 
 /// Whether this is START or STOP REPLICATION.

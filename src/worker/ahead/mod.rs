@@ -21,7 +21,7 @@ use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Locks, Use};
 use crate::pg::group_locks::HeapRow;
 use crate::pg::guard::Result;
-use crate::pg::plan_rows::{self, Plan, Query};
+use crate::pg::plan_rows::{self, Caller, Plan, Query};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guess, sequence as pg_sequence, shmem, sys, transaction};
 use crate::process::membership;
@@ -31,6 +31,7 @@ use pgr_core::bounds;
 use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::key::Space;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 
@@ -46,6 +47,10 @@ struct Statement {
     query: Query,
     /// The subtransaction in which it runs.
     subtransaction: u32,
+    /// What runs while the statement itself does.
+    caller: Caller,
+    /// The sequences of which its functions or triggers take values. It draws none of those.
+    shared: RefCell<BTreeSet<u32>>,
     kind: RefCell<Kind>,
 }
 
@@ -95,6 +100,8 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
         let statement = Statement {
             query,
             subtransaction: transaction::current_subtransaction(),
+            caller: plan_rows::caller(),
+            shared: RefCell::default(),
             kind: RefCell::new(kind),
         };
         with_all(|all| all.push(Rc::new(statement)));
@@ -273,8 +280,30 @@ pub fn before_nextval(rel: Handle) -> Result<()> {
     }
     let oid = relation::oid(rel);
     prefetch::forget_if_set(values::space(oid));
-    with_nodes(|nodes| nodes.iter_mut().try_for_each(|node| node.before_value(oid)))?;
+    let Some(shared) = may_draw(oid) else {
+        return Ok(());
+    };
+    with_nodes(|nodes| (nodes.iter_mut()).try_for_each(|node| node.before_value(oid, &shared)))?;
     draw_for_copy(oid)
+}
+
+/// If the innermost statement may draw ahead for this call of nextval: the sequences for which it
+/// may not.
+///
+/// A value that was drawn ahead may be lower than those that other sessions have committed since.
+/// So it serves only the default for which it was drawn. Any other caller, such as a trigger that
+/// gives a row its next version, ends the drawing of that sequence.
+fn may_draw(oid: u32) -> Option<BTreeSet<u32>> {
+    let (is_new, shared) = with_all(|all| {
+        let own = all.last().filter(|last| last.caller == plan_rows::caller());
+        let outer = all[..all.len() - usize::from(own.is_some())].iter();
+        let is_new = outer.fold(false, |new, s| s.shared.borrow_mut().insert(oid) | new);
+        (is_new, own.map(|own| own.shared.borrow().clone()))
+    });
+    if is_new && prefetch::has_value(values::space(oid)) {
+        prefetch::give_back();
+    }
+    shared.filter(|shared| !shared.contains(&oid))
 }
 
 /// COPY can't tell how many rows will come, so it asks for more and more values.

@@ -5,17 +5,16 @@ use super::values;
 use super::window::Window;
 use crate::capture::row_locks::{self, Locks};
 use crate::pg::guard::Result;
-use crate::pg::plan_rows::{Node, Plan, Rows, Serial};
+use crate::pg::plan_rows::{Calls, Node, Plan, Rows, Serial};
 use crate::pg::{guess, shmem};
 use crate::process::membership;
 use crate::worker::locks::session::{self, Asker};
 use crate::worker::locks::{loans, prefetch, rows};
-use crate::worker::sequence;
+use crate::worker::{brief, sequence};
 use pgr_core::bounds;
 use pgr_core::locks::ahead::{Ahead, Choice, SerialKey};
 use pgr_core::locks::key::{Lock, Mode, Space};
 use std::collections::BTreeSet;
-use std::ffi::CStr;
 
 /// After a lock that was not free, requests get smaller, but are still for at least this many rows.
 const WINDOW_MIN: usize = 8;
@@ -30,33 +29,6 @@ const COST_PER_TRIP: f64 = 10_000.0;
 /// A statement that asks for all its rows or none waits for so many holders, one after the other.
 /// Then it goes on row by row, so that short transactions can't keep it out for ever.
 const HOLDERS_MAX: usize = 16;
-
-/// The volatile functions that return at once and wait for nobody, by their names in C. A statement
-/// that calls any other volatile function does not prefetch. It could keep the locks of later rows
-/// for a long time, during which a single server would not hold them yet.
-const BRIEF: [&CStr; 21] = [
-    c"clock_timestamp",
-    c"currval_oid",
-    c"drandom",
-    c"drandom_normal",
-    c"gen_random_uuid",
-    c"int4random",
-    c"int8random",
-    c"lastval",
-    c"nextval_oid",
-    c"numeric_random",
-    c"pg_gen_salt",
-    c"pg_gen_salt_rounds",
-    c"pg_notify",
-    c"pg_random_bytes",
-    c"pg_random_uuid",
-    c"timeofday",
-    c"uuid_generate_v1",
-    c"uuid_generate_v1mc",
-    c"uuid_generate_v4",
-    c"uuidv7",
-    c"uuidv7_interval",
-];
 
 enum Stage {
     /// There is no copy of the plan yet. The number counts the round trips that the node has
@@ -176,7 +148,8 @@ impl NodeGuess {
     ///
     /// Members store their rows in different orders. So two equal statements that each waited with
     /// the rows before the busy one could deadlock, which they never do on one server. The session
-    /// waits only for holders that the executor would come to as well.
+    /// waits only for holders that the executor would come to as well. It keeps the row for which
+    /// it has waited, unless it must wait for another one. So no later waiter overtakes it.
     fn await_all(&mut self) -> Result<()> {
         for _ in 0..HOLDERS_MAX {
             let is_due = self.is_answered && self.foreseen().rows() > 1;
@@ -192,15 +165,15 @@ impl NodeGuess {
                 Mode::Write if !self.node.deletes => Mode::NoKeyWrite,
                 mode => mode,
             };
-            rows::await_free(Lock { mode, ..busy })?;
+            rows::await_turn(Lock { mode, ..busy }, self.asker())?;
             self.attempt(|window| window.foresee(bounds::PREFETCH_MAX.get()))?;
             self.ask(&[], true)?;
         }
         Ok(())
     }
 
-    /// Called before nextval.
-    pub fn before_value(&mut self, sequence: u32) -> Result<()> {
+    /// Called before nextval. No values of the `shared` sequences may be drawn.
+    pub fn before_value(&mut self, sequence: u32, shared: &BTreeSet<u32>) -> Result<()> {
         let is_it = |serial: &Serial| serial.sequence == sequence;
         let Some(column) = self.node.serials().iter().position(is_it) else {
             return Ok(());
@@ -223,9 +196,11 @@ impl NodeGuess {
             true => window.move_to(row, count).and_then(|()| keyed(window)),
             false => Ok(Vec::new()),
         })?;
-        match sequences.filter(|sequences| !sequences.is_empty()) {
-            Some(sequences) => self.draw(&sequences),
-            None => Ok(()),
+        let mut sequences = sequences.unwrap_or_default();
+        sequences.retain(|(oid, _)| !shared.contains(oid));
+        match sequences.is_empty() {
+            true => Ok(()),
+            false => self.draw(&sequences),
         }
     }
 
@@ -327,14 +302,15 @@ impl NodeGuess {
         if f64::from(trips) * COST_PER_TRIP < cost {
             return Ok(Stage::Waiting(trips));
         }
-        let calls = self.plan.volatile_calls()?;
-        if !calls.is_some_and(|calls| calls.iter().all(|call| BRIEF.contains(&call.as_c_str()))) {
+        // Another volatile function could keep the locks of later rows for a long time, during
+        // which a single server would not hold them yet.
+        let are_brief = |calls: &Calls| calls.symbols.iter().all(|name| brief::is_brief(name));
+        let Some(calls) = self.plan.volatile_calls()?.filter(are_brief) else {
             return Ok(Stage::Over);
-        }
+        };
         let mut open = Vec::new();
         for serial in node.serials() {
-            let is_same = |other: &&Serial| other.sequence == serial.sequence;
-            if node.serials().iter().filter(is_same).count() == 1
+            if calls.has_one_of(serial.sequence)
                 && sequence::may_draw_ahead(serial.sequence, serial.is_identity)?
             {
                 open.push(*serial);

@@ -1,15 +1,15 @@
 //! Questions of a session to the group's lock manager, which runs in the coordinator, and the waits
 //! for their answers.
 
-use super::loans;
-use super::session::{Session, is_away, me, send, with};
+use super::session::{Session, hint, is_away, me, send, with};
+use super::{loans, refusals, unasked};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, shmem, sys, transaction, victim};
+use crate::pg::{backend, news, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{RequiredState, Wait};
 use crate::worker::errors::{busy, serialization, unavailable};
-use crate::worker::{abort_request, barrier, trips};
+use crate::worker::{abort_request, barrier, fairness, trips};
 use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::ahead::{Ahead, Grant};
@@ -23,8 +23,7 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Longest wait for a home to confirm a release. A home that stays silent learns of the release
-/// later in any case.
+/// Longest wait for a home to confirm a release. No refusal relies on that wait (`refusals.rs`).
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest wait for a survey. The manager itself waits less for other members.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -69,12 +68,12 @@ pub(super) fn answer(wanted: u64) -> Option<Answer> {
 /// Tells the manager that something was released. If the queue is full, it finds out at its next
 /// tick.
 pub fn wake_manager() {
-    send(0, Question::Flush {});
+    hint(Question::Flush {});
 }
 
-/// Tells the manager what the session has released, and waits until other members know. Otherwise
-/// the client's next NOWAIT request on another member could arrive before the release, and fail.
-/// Raises no error.
+/// Tells the manager what the session has released, and waits until other members know. So the
+/// client finds the locks gone from their views, and its next requests need no second look. Raises
+/// no error.
 pub(super) fn flush() {
     let released = with(|s| std::mem::take(&mut s.released));
     if released == Released::Elsewhere {
@@ -169,6 +168,9 @@ pub(super) fn ask_ahead(
         request: chain,
         fetches,
     };
+    if request.choice.is_some() {
+        refusals::before_question(number);
+    }
     if !begin_asking(number, fencing_token) || channel::request(message).is_err() {
         pool.free(chain);
         return Ok(None);
@@ -254,7 +256,7 @@ pub(super) fn ask(
     timeout: Option<Duration>,
 ) -> Result<Outcome> {
     debug_assert!(
-        !may_queue(question) || !with(|s| s.prefetch.is_asked()),
+        !wait_policy(question).is_some_and(waits) || !with(|s| s.prefetch.is_asked()),
         "a session waits for {lock:?} while it has prefetched locks"
     );
     let number = next_number();
@@ -267,9 +269,13 @@ pub(super) fn ask(
         Question::Collect {} => sys::WAIT_EVENT_REPLICATION_INDEX_BUILD,
         _ => group_locks::wait_event(lock.key),
     };
+    if wait_policy(question) == Some(WaitPolicy::Try {}) {
+        refusals::before_question(number);
+    }
     slot().backend_state.set_waiting(true);
+    let may_repeat = wait_policy(question) == Some(WaitPolicy::Wait {});
     let outcome = match send(number, question) {
-        true => wait(number, event, lock, fencing_token, timeout),
+        true => wait((number, may_repeat), event, lock, fencing_token, timeout),
         false => Err(busy()),
     };
     slot().backend_state.set_waiting(false);
@@ -286,13 +292,13 @@ pub(super) fn ask(
     outcome
 }
 
-fn may_queue(question: Question) -> bool {
+fn wait_policy(question: Question) -> Option<WaitPolicy> {
     match question {
-        Question::Acquire { request, .. } => waits(request.wait_policy),
+        Question::Acquire { request, .. } => Some(request.wait_policy),
         Question::RemoteLock { wait_policy, .. } | Question::Pass { wait_policy, .. } => {
-            waits(wait_policy)
+            Some(wait_policy)
         }
-        _ => false,
+        _ => None,
     }
 }
 
@@ -305,7 +311,7 @@ pub(super) fn search_again() -> Duration {
 }
 
 fn wait(
-    number: u64,
+    (number, may_repeat): (u64, bool),
     event: u32,
     lock: Lock,
     fencing_token: u64,
@@ -342,6 +348,8 @@ fn wait(
                     "canceling statement due to lock timeout",
                 ));
             }
+            // A release would withdraw the question.
+            None if may_repeat && unasked::is_due() => return Ok(Outcome::Again),
             None => {}
         }
         send(number, Question::Search {});
@@ -424,6 +432,9 @@ pub fn survey(scope: Scope) -> Result<Option<Findings>> {
 /// only if they are not free.
 pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
     let space = request.locks.space();
+    if request.wait_policy == (WaitPolicy::Try {}) {
+        refusals::await_holders(&request.locks)?;
+    }
     let (taken, is_slow) = with_table(|table| {
         let taken = match (table.fencing_token() == fencing_token, table.room()) {
             (false, _) => Ok(Some(Outcome::Lost)),
@@ -456,16 +467,20 @@ pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
     })
 }
 
-/// Calls `ask` with this wait policy, in two cases after a first attempt that does not wait. One is
-/// that `lock_timeout` is set, which must not count the round trip for a lock that is free. The
-/// other is that the session has prefetched locks, which it must give back before it waits.
+/// Calls `ask` with this wait policy, in three cases after a first attempt that does not wait:
+///
+/// - `lock_timeout` is set, which must not count the round trip for a lock that is free.
+/// - The session has prefetched locks, which it must give back before it waits.
+/// - The member has no read lease, so the session must know whether it has waited
+///   (`consistency.rs`).
 pub(super) fn patiently(
     wait_policy: WaitPolicy,
     ask: impl Fn(WaitPolicy, Option<Duration>) -> Result<Outcome>,
 ) -> Result<Outcome> {
     let waits = waits(wait_policy);
     let timeout = group_locks::lock_timeout().filter(|_| waits);
-    let tries = timeout.is_some() || with(|s| s.prefetch.is_asked());
+    let tries =
+        timeout.is_some() || with(|s| s.prefetch.is_asked()) || !shmem::lock_state().has_lease();
     if tries && wait_policy == (WaitPolicy::Wait {}) {
         match ask(WaitPolicy::Try {}, None)? {
             Outcome::Busy => {}
@@ -474,6 +489,8 @@ pub(super) fn patiently(
     }
     if waits {
         with(Session::give_back_prefetched);
+        fairness::give_up_if_due()?;
+        news::note();
     }
     ask(wait_policy, timeout)
 }

@@ -1,7 +1,7 @@
 //! A session that keeps asking for locks or values has its member borrow their tables and sequences
 //! (`src/core/locks/loan.rs`). It then takes them in shared memory, as on their home.
 
-use super::session::{send, with};
+use super::session::{hint, with};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::{backend, guc, shmem};
 use pgr_core::locks::ahead::Ahead;
@@ -61,7 +61,7 @@ fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
     }
     for (space, is_sequence) in with(|s| s.loan_policy.before_trip(keys, spaces)) {
         // If the queue is full, the session goes on without that loan.
-        send(0, Question::Borrow { space, is_sequence });
+        hint(Question::Borrow { space, is_sequence });
     }
 }
 
@@ -105,7 +105,7 @@ pub fn end() -> bool {
 
 fn give_back() -> bool {
     // If the queue is full, the next call tries again.
-    let is_told = !is_borrowing() || send(0, Question::Return {});
+    let is_told = !is_borrowing() || hint(Question::Return {});
     if is_told {
         with(|s| s.loan_policy.end_borrowing());
     }

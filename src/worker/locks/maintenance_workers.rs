@@ -6,8 +6,8 @@ use crate::capture::maintenance::Message;
 use crate::capture::message::MAINTENANCE;
 use crate::capture::schema;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::settings::Settings;
-use crate::pg::{maintenance_worker, relation, shmem};
+use crate::pg::settings::{Purpose, Settings};
+use crate::pg::{maintenance_worker, relation, shmem, sys};
 use crate::process::membership;
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::{barrier, detached, inquiry};
@@ -29,7 +29,14 @@ pub fn delegate(work: Work) -> Result<Job> {
     if shmem::group().all_run(Release::V0_5) && !matches!(work, Work::Discard { .. }) {
         // The session's settings go through the total order, so that they also reach the members
         // that do the work later.
-        let (relation, settings) = (work.relation(), Settings::of_session(true)?);
+        let relation = work.relation();
+        let purpose = match work {
+            Work::Vacuum { options, .. } if options.flags & sys::VACOPT_ANALYZE == 0 => {
+                Purpose::Cleaning(relation)
+            }
+            _ => Purpose::Computing(relation),
+        };
+        let settings = Settings::of_session(true, purpose)?;
         ask::await_grant(order(0, &Message::Context { relation, settings })?)?;
     }
     let job = Job {

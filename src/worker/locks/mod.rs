@@ -18,23 +18,29 @@ pub mod maintenance_workers;
 pub mod objects;
 pub mod prefetch;
 mod prepared;
+pub mod refusals;
 pub mod rows;
 pub mod session;
 pub mod turns;
+pub mod unasked;
 
 pub use advisory::end_if_lost;
 
-use crate::pg::backend;
 use crate::pg::group_locks::{self, with_table};
+use crate::pg::{backend, latch};
 use crate::process::channel::slot;
 use pgr_core::changeset::Key;
 use pgr_core::locks::key::Lock;
+use pgr_core::locks::lock_state::End;
 use pgr_core::locks::table::Released;
 use session::{Session, TAKES_PART, Transaction, me, with};
 use std::sync::atomic::Ordering;
 
 /// Called when a transaction has ended at all levels, before its locks of this server end.
 pub fn transaction_ended() {
+    if TAKES_PART.get() == Some(true) {
+        latch::stop_point(c"replication-lock-release");
+    }
     // A FATAL error leaves a question open, and the removal of temporary tables aborts the
     // transaction before `leave` is called. Nobody would release what is granted in between.
     if backend::is_exiting() && TAKES_PART.get() == Some(true) {
@@ -109,6 +115,7 @@ pub fn leave() {
         slot().pid.store(0, Ordering::SeqCst);
         return;
     }
+    slot().backend_state.begin_end(End::Local);
     withdraw_question();
     transaction_ended();
     with(|s| s.objects.clone())
@@ -121,6 +128,7 @@ pub fn leave() {
     }
     advisory::forget();
     slot().backend_state.withdraw();
+    refusals::finish_end();
     slot().pid.store(0, Ordering::SeqCst);
     if with(|s| s.released != Released::Quietly) || slot().backend_state.take_watch() {
         ask::wake_manager();

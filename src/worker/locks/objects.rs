@@ -6,13 +6,13 @@ use super::ask::{self, Outcome};
 use super::session::{
     Asker, Cover, FENCING_TOKEN_WAIT, await_fencing_token, begin, check_alone, takes_part, with,
 };
-use super::{audit, prefetch, prepared};
+use super::{audit, prefetch, prepared, refusals, unasked};
 use crate::capture::prepare;
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
 use crate::pg::victim::{self, Local};
-use crate::pg::{backend, relation, shmem, sys, transaction};
+use crate::pg::{backend, news, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use crate::process::databases;
 use crate::process::wait::RequiredState;
@@ -93,14 +93,21 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         });
         Ok(has_it || acquire_advisory(lock, wait_policy)?)
     } else if lock.mode.is_weak() {
+        if !waits {
+            refusals::await_holders(&[lock])?;
+        }
         Ok(passes_prepared(lock, waits)?
             && weak(lock.as_remote_lock(), wait_policy, || is_held(tag, mode))?)
     } else if is_held(tag, mode) || !concerns_others(tag, lock, wait_policy)? {
         Ok(true)
-    } else if is_maintenance() || scope::current() == Scope::Local {
-        maintain(lock, wait_policy)
     } else {
-        Ok(strong(lock, wait_policy)? && passes_prepared(lock, waits)?)
+        if !waits {
+            refusals::await_weak_holders(tag, mode)?;
+        }
+        match is_maintenance() || scope::current() == Scope::Local {
+            true => maintain(lock, wait_policy),
+            false => Ok(strong(lock, wait_policy)? && passes_prepared(lock, waits)?),
+        }
     }
 }
 
@@ -289,6 +296,7 @@ fn acquire(lock: Lock, wait_policy: WaitPolicy, remote_locks: bool) -> Result<bo
         });
         let outcome = ask_for(lock, wait_policy, remote_locks, fencing_token);
         if let Ok(Outcome::Granted(gid)) = outcome {
+            news::note();
             prefetch::done(Asker::Request);
             ask::await_grant(gid)?;
             return Ok(true);
@@ -407,7 +415,9 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     // `flush` may wait for an answer, and a certified transaction must not read its queue of
     // messages. It tells the group's lock manager of the release when it ends.
     if channel::phase() == Phase::Open {
-        if !UNLOCKS_ALL.get() {
+        if unasked::is_releasing() {
+            ask::wake_manager();
+        } else if !UNLOCKS_ALL.get() {
             ask::flush();
         }
     } else if slot().backend_state.take_watch() {
@@ -452,6 +462,7 @@ pub fn unlocked_all() {
         audit::objects_are_known();
     }
     slot().backend_state.withdraw();
+    refusals::finish_end();
     ask::flush();
 }
 

@@ -212,6 +212,15 @@ pub(super) fn adopt(lock: Lock, fencing_token: u64) -> bool {
         && with_table(|t| t.fencing_token() == fencing_token && t.adopt(me(), lock))
 }
 
+/// Turns the newest row lock of the session into a prefetched one. Returns false if that is
+/// another.
+pub(super) fn set_aside(asker: Asker, lock: Lock) -> Result<bool> {
+    let is_set_aside = |fencing_token| {
+        with_table(|t| t.fencing_token() == fencing_token && t.set_aside(me(), lock))
+    };
+    Ok(begin_for(asker)?.is_some_and(is_set_aside))
+}
+
 /// Takes the next prefetched value of a sequence.
 #[must_use]
 pub fn next_value(sequence: Space) -> Option<i64> {

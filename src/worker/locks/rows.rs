@@ -153,9 +153,14 @@ pub fn await_conflict(rel: Handle, place: HeapRow, usage: Use) -> Result<bool> {
     await_duplicate(rel, place)
 }
 
-/// Waits until no session of another member holds a row against this lock, and does not keep it.
-pub fn await_free(lock: Lock) -> Result<()> {
-    acquire(&[lock], WaitPolicy::Wait {}, false).map(drop)
+/// Waits for the lock of a row, and then has it as a prefetched one.
+pub fn await_turn(lock: Lock, asker: Asker) -> Result<()> {
+    let before = count();
+    acquire(&[lock], WaitPolicy::Wait {}, true)?;
+    if count() > before && prefetch::set_aside(asker, lock)? {
+        with(|s| s.transaction.rows -= 1);
+    }
+    Ok(())
 }
 
 /// The number of the transaction's row locks.

@@ -55,6 +55,7 @@ pub(super) struct Session {
     pub(super) transaction: Transaction,
     pub(super) prefetch: Prefetched,
     pub(super) loan_policy: LoanPolicy,
+    pub(super) refusals: Refusals,
 }
 
 /// The locks and sequence values that the session has prefetched (`prefetch.rs`). The locks
@@ -90,6 +91,30 @@ pub enum Asker {
     Request,
     /// The COMMIT of a transaction that has put off locks or checks.
     Commit,
+}
+
+/// What a client notices if a lock is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// A row is skipped.
+    Skips,
+    /// It gets an error, a warning or false.
+    Tells,
+}
+
+/// What a session knows about the refusals that it may get (`refusals.rs`).
+pub(super) struct Refusals {
+    /// That of the lock which it is asking for.
+    pub(super) current: Option<Refusal>,
+    /// The first question that could skip a row, since the count of news has had this value.
+    pub(super) first_skip: Option<(u64, u64)>,
+}
+
+impl Refusals {
+    pub(super) const NONE: Refusals = Refusals {
+        current: None,
+        first_skip: None,
+    };
 }
 
 /// A turn to write a relation (`turns.rs`).
@@ -185,7 +210,7 @@ impl Session {
                 continue;
             }
             // If the queue is full, they leave a gap.
-            send(0, Question::PutBack { values });
+            hint(Question::PutBack { values });
         }
         self.prefetch.subtransaction = 0;
         self.prefetch.generation += 1;
@@ -222,6 +247,7 @@ thread_local! {
                 generation: 0,
             },
             loan_policy: LoanPolicy::NEW,
+            refusals: Refusals::NONE,
         }))
     };
     /// Whether this process takes part; `None` until that is known.
@@ -239,6 +265,13 @@ pub(super) fn me() -> u32 {
 /// Sends a question to the manager. Returns false if the queue to the coordinator is full.
 pub(super) fn send(number: u64, question: Question) -> bool {
     channel::request(ToCoordinator::Locks { number, question }).is_ok()
+}
+
+/// Sends a question that has no answer, and that the session can do without. Returns false if it
+/// would take the room of one that the session needs.
+pub(super) fn hint(question: Question) -> bool {
+    let number = 0;
+    channel::hint(ToCoordinator::Locks { number, question }).is_ok()
 }
 
 /// Makes this process known to the manager, and to the views and signals of other members.

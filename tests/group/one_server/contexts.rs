@@ -1,6 +1,6 @@
 //! Work that other members do for a session has that session's settings, and no role of a database.
 
-use super::{await_any, code, log_in, on_each, run, session, text, three};
+use super::{Waiting, await_any, code, log_in, on_each, run, session, text, three};
 use local_group::server::StopMode;
 use std::process::Command;
 use support::{TestGroup, bin_dir};
@@ -180,4 +180,103 @@ fn a_statement_fails_if_a_healthy_member_cannot_build_its_index() {
     group.execute(1, "REINDEX INDEX i");
     assert_eq!(on_each(&group, is_valid), ["true"; 3]);
     group.assert_identical();
+}
+
+#[test]
+fn an_index_is_built_with_the_latest_settings_and_with_plans_for_them() {
+    let init = "CREATE ROLE clerk; GRANT CREATE ON SCHEMA public TO clerk;
+        CREATE TABLE t AS SELECT timestamptz '2020-01-05 20:00+00' AS at; ALTER TABLE t OWNER TO clerk;
+        CREATE FUNCTION day_of(at timestamptz) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+            RETURN current_setting('test.text') || extract(day FROM at - timestamptz '2020-01-01'); END $$";
+    let group = three("contexts-plans", init);
+    let create = "CREATE INDEX i ON t (day_of(at))";
+    let both = format!(
+        "BEGIN; SET TimeZone = UTC; SET ROLE clerk; SET test.text = a; {create}; RESET ROLE;
+        SET test.text = b; DROP INDEX i; {create}; COMMIT"
+    );
+    let again = "SET TimeZone = 'Asia/Tokyo'; SET test.text = b; REINDEX INDEX i";
+    for (sql, entry) in [(both.as_str(), "b4"), (again, "b5")] {
+        group.execute(2, sql);
+        for member in 1..=3 {
+            let mut client = session(
+                &group,
+                member,
+                "SET enable_seqscan = off; SET enable_bitmapscan = off",
+            );
+            let search = format!("SELECT count(*) FROM t WHERE day_of(at) = '{entry}'");
+            assert_eq!(text(&mut client, &search), "1", "{sql}, on member {member}");
+        }
+    }
+}
+
+#[test]
+fn a_custom_parameter_travels_only_where_code_may_read_it() {
+    let group = three("contexts-secrets", OBJECTS);
+    let is_stored = |secret: &str| {
+        let mut search = Command::new("grep");
+        search.args(["-rqF", secret]).arg(&group.servers[2].data);
+        search.status().expect("grep").success()
+    };
+    let mut client = session(&group, 2, "SET test.key = 'first secret'");
+    for sql in [
+        "CREATE INDEX plain ON t (id)",
+        "CREATE INDEX CONCURRENTLY ON t (id)",
+        "REINDEX TABLE t",
+        "REINDEX TABLE CONCURRENTLY t",
+        "VACUUM ANALYZE t",
+        "VACUUM FULL t",
+        "CLUSTER t USING plain",
+    ] {
+        run(&mut client, sql);
+    }
+    group.execute(1, "CREATE INDEX i ON t (seen(id))");
+    run(&mut client, "VACUUM t");
+    group.assert_identical();
+    assert!(!is_stored("first secret"));
+    run(
+        &mut client,
+        "SET test.key = 'second secret'; REINDEX INDEX i",
+    );
+    group.assert_identical();
+    assert!(is_stored("second secret"));
+}
+
+#[test]
+fn sessions_hash_keys_alike_after_an_extension_has_added_a_hash_function() {
+    let init =
+        "CREATE EXTENSION ltree VERSION '1.2'; CREATE TABLE node (path ltree PRIMARY KEY, n int4);
+        INSERT INTO node VALUES ('a.b', 0)";
+    let group = three("contexts-hashes", init);
+    let mut old = session(&group, 2, "UPDATE node SET n = 1");
+    group.execute(3, "ALTER EXTENSION ltree UPDATE");
+    run(&mut old, "BEGIN; SELECT FROM node FOR UPDATE");
+    let waiting = Waiting::begin(&group, group.client(3), "UPDATE node SET n = n + 10");
+    run(&mut old, "UPDATE node SET n = n + 1; COMMIT");
+    waiting.ends_with("00000");
+    assert_eq!(on_each(&group, "SELECT n FROM node"), ["12"; 3]);
+}
+
+#[test]
+fn a_timeout_of_the_server_ends_no_deputy() {
+    let group = three("contexts-timeout", OBJECTS);
+    let third = group.member(3).expect("member");
+    let mut admin = session(&group, 3, "SET transaction_timeout = 0");
+    third
+        .configure("transaction_timeout = 1ms\n")
+        .expect("configure");
+    run(&mut admin, "SELECT pg_reload_conf()");
+    await_any(
+        &mut admin,
+        "SELECT count(*) FROM pg_settings WHERE name = 'transaction_timeout' AND reset_val = '1'",
+    );
+    let mut client = session(&group, 2, "SET statement_timeout = '60s'; DELETE FROM t");
+    run(&mut client, "VACUUM t");
+    third
+        .configure("transaction_timeout = 0\n")
+        .expect("configure");
+    run(&mut admin, "SELECT pg_reload_conf()");
+    await_any(
+        &mut admin,
+        "SELECT count(*) FROM pg_settings WHERE name = 'transaction_timeout' AND reset_val = '0'",
+    );
 }

@@ -465,3 +465,67 @@ fn a_transaction_knows_its_own_rows_and_locks_by_its_id() {
         assert_eq!(text(&mut client, &sql), "true", "{view}");
     }
 }
+
+#[test]
+fn each_id_that_sql_shows_has_its_age() {
+    let group = shared("gx-ages", "");
+    let mut client = session(&group, 2, "UPDATE t SET v = 1 WHERE id = 1");
+    assert_eq!(
+        number(
+            &mut client,
+            &format!("age(pg_snapshot_xmax({SNAPSHOT})::xid)")
+        ),
+        0
+    );
+    run(
+        &mut client,
+        "BEGIN; UPDATE t SET v = 2 WHERE id = 2; SELECT age(xmin) FROM t WHERE id = 1",
+    );
+    group.execute(3, "UPDATE t SET v = 3 WHERE id = 3");
+    assert_eq!(
+        text(
+            &mut client,
+            "SELECT array_agg(id) FROM t WHERE age(xmin) = 0"
+        ),
+        "{2}"
+    );
+    run(&mut client, "COMMIT; CREATE TEMP TABLE mine (id xid8)");
+    run(
+        &mut client,
+        "INSERT INTO mine VALUES (pg_current_xact_id())",
+    );
+    assert_eq!(text(&mut client, "SELECT xmin = id::xid FROM mine"), "true");
+}
+
+#[test]
+fn with_early_ids_a_snapshot_lists_every_open_writer() {
+    let group = shared("gx-early", "");
+    let settled = format!(
+        "SELECT count(*) FROM t WHERE id > 10 AND xmin::text::int8 < pg_snapshot_xmin({SNAPSHOT})::xid::text::int8"
+    );
+    let hints_of = |sql: &str| {
+        let (sender, hints) = std::sync::mpsc::channel();
+        let url = group.member(1).expect("member").url("app");
+        let mut config: postgres::Config = url.parse().expect("a URL");
+        config.notice_callback(move |notice| drop(sender.send(notice.hint().map(str::to_owned))));
+        run(
+            &mut config.connect(postgres::NoTls).expect("a session"),
+            sql,
+        );
+        Vec::from_iter(hints.try_iter().flatten())
+    };
+    let hint = "Turn \"replication_early_xids\" on for this database.";
+    assert_eq!(hints_of(&format!("{settled}; {settled}")), [hint]);
+    assert_eq!(
+        hints_of(&format!("SELECT xmin FROM t; SELECT {SNAPSHOT}")),
+        [""; 0]
+    );
+
+    group.execute(1, "ALTER DATABASE app SET replication_early_xids = on");
+    assert_eq!(hints_of(&settled), [""; 0]);
+    let mut slow = session(&group, 2, "BEGIN; INSERT INTO t VALUES (11)");
+    group.execute(3, "INSERT INTO t VALUES (12)");
+    assert_eq!(alike(&group, &settled), "0");
+    run(&mut slow, "COMMIT");
+    assert_eq!(alike(&group, &settled), "2");
+}

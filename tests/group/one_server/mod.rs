@@ -8,13 +8,16 @@ mod commit_times;
 mod contexts;
 mod ctids;
 mod databases;
+mod endings;
 mod equal_databases;
 mod failover_consumers;
 mod failover_slots;
 mod faults;
 mod foreign;
+mod functions;
 mod group_xids;
 mod guesses;
+mod hidden_guesses;
 mod invalidations;
 mod launchers;
 mod loans;
@@ -47,7 +50,7 @@ mod without_begin;
 mod xids;
 
 use local_group::server::wait_for;
-use postgres::{Client, Error};
+use postgres::{Client, Error, SimpleQueryMessage};
 use std::thread::JoinHandle;
 use support::{TIMEOUT, TestGroup, group_with, options};
 
@@ -222,6 +225,33 @@ impl Waiting {
         assert_eq!(code, wanted);
         client
     }
+}
+
+/// Runs a query, and calls `meanwhile` when that has been waiting for longer than a round trip
+/// takes, or has ended. Returns its only value, or its SQLSTATE.
+fn outcome_beside(group: &TestGroup, member: usize, sql: &str, meanwhile: impl FnOnce()) -> String {
+    let mut client = group.client(member);
+    let waits = format!(
+        "SELECT count(*) FROM pg_stat_activity WHERE pid = {} AND state = 'active'
+         AND wait_event IS NOT NULL AND now() - query_start > '100 ms'",
+        number(&mut client, "SELECT pg_backend_pid()")
+    );
+    let mut watcher = watcher(group, member);
+    std::thread::scope(|scope| {
+        let query = scope.spawn(|| client.simple_query(sql));
+        let is_due = || (query.is_finished() || number(&mut watcher, &waits) > 0).then_some(());
+        wait_for(TIMEOUT, is_due).expect(sql);
+        meanwhile();
+        let outcome = query.join().expect("a session");
+        let value = |message: &SimpleQueryMessage| match message {
+            SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+            _ => None,
+        };
+        match &outcome {
+            Ok(messages) => messages.iter().rev().find_map(value).unwrap_or_default(),
+            Err(_) => code(&outcome).to_owned(),
+        }
+    })
 }
 
 /// Runs `work` in so many sessions on each member at once. It gets the number of its session.

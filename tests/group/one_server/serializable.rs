@@ -97,3 +97,32 @@ fn a_role_that_may_only_read_a_table_keeps_no_writer_out() {
         fails(&mut reader, "COMMIT", "40001");
     }
 }
+
+#[test]
+fn a_holder_that_is_idle_or_waits_gives_up_the_locks_that_it_has_not_asked_for() {
+    let group = three("outdated-idle", &format!("{TABLE} {LOG}"));
+    let change = format!("{BEGIN}; {CHANGE}; COMMIT");
+    // It is idle, or waits for a session of its own member, or for one of another.
+    for rival in [None, Some(1), Some(3)] {
+        let mut reader = group.client(1);
+        for _ in 0..LOSSES_BEFORE_LOCKS {
+            run(&mut reader, COPY);
+            group.execute(2, &change);
+            fails(&mut reader, "COMMIT", "40001");
+        }
+        run(&mut reader, &format!("{COPY}; SAVEPOINT s"));
+        let lock = "SELECT pg_advisory_xact_lock(1)";
+        let holder = rival.map(|member| session(&group, member, &format!("BEGIN; {lock}")));
+        let end = format!("{lock}; COMMIT");
+        let write = || group.execute(2, &format!("SET statement_timeout = '60s'; {change}"));
+        if let Some(mut holder) = holder {
+            let waiting = Waiting::begin(&group, reader, &end);
+            write();
+            run(&mut holder, "COMMIT");
+            waiting.ends_with("40001");
+        } else {
+            write();
+            fails(&mut reader, &end, "40001");
+        }
+    }
+}

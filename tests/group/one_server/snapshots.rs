@@ -307,3 +307,12 @@ fn an_export_changes_no_running_statement_and_hides_no_deadlock() {
     super::fails(&mut exporter, "ANALYZE t", "40P01");
     build.ends_with("00000");
 }
+
+#[test]
+fn an_export_beside_a_cursor_warns_of_nothing() {
+    let group = super::three("snapshots-cursor", "");
+    let sql = "BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE c CURSOR FOR SELECT 1; SELECT pg_export_snapshot(); COMMIT";
+    group.execute(2, sql);
+    let log = group.member(2).expect("member").log_tail(100);
+    assert!(!log.contains("WARNING"), "{log}");
+}

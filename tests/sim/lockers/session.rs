@@ -7,7 +7,7 @@ use super::changeset::{Changeset, Grain, RowUse};
 use super::check::Checker;
 use super::habits::Habits;
 use super::maintenance_workers::ENDLESS;
-use super::rivals::Wanted;
+use super::rivals::{Knowledge, Reveal, Wanted};
 use crate::scenario::Plant;
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::ids::Gid;
@@ -17,7 +17,8 @@ use pgr_core::locks::directory::Claim;
 use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::job::{Job, Work};
 use pgr_core::locks::key::{Lock, Mode, Space, object};
-use pgr_core::locks::request::{Acquire, Answer, Locks, Question, WaitPolicy};
+use pgr_core::locks::lock_state::End;
+use pgr_core::locks::request::{Acquire, Answer, Doubt, Locks, Question, WaitPolicy};
 use pgr_core::locks::server::Server;
 use pgr_core::locks::table::Released;
 use support::machine::{Local, Machine, SLOTS};
@@ -95,8 +96,8 @@ pub struct Session {
     /// That of its last question or changeset.
     pub number: u64,
     asked_at: u64,
-    /// When it sent its last question. A search for deadlocks does not change that.
-    sent_at: u64,
+    /// What it knew when it sent its last question. A search for deadlocks does not change that.
+    known: Knowledge,
     pub answer: Option<(u64, Answer)>,
     pub grant: Option<(u64, Grant)>,
     /// The GID of its prefetched locks.
@@ -119,7 +120,7 @@ impl Session {
             held: None,
             number: 0,
             asked_at: 0,
-            sent_at: 0,
+            known: Knowledge::default(),
             answer: None,
             grant: None,
             prefetched_gid: Gid::ZERO,
@@ -146,11 +147,58 @@ impl Session {
     }
 
     fn ask(&mut self, c: &mut Context<'_>, question: Question) {
-        (self.number, self.asked_at, self.sent_at) = (self.number + 1, c.now, c.now);
+        (self.number, self.asked_at) = (self.number + 1, c.now);
+        let is_tried = match question {
+            Question::Acquire { request, .. } => request.wait_policy == WaitPolicy::Try {},
+            Question::RemoteLock { wait_policy, .. } | Question::Pass { wait_policy, .. } => {
+                wait_policy == WaitPolicy::Try {}
+            }
+            _ => false,
+        };
+        self.doubt(c, is_tried, true);
         let (slot, number) = (self.slot as u32, self.number);
         c.machine.with_table(|table| table.set_asking(slot, number));
         c.told
             .push(Message::Question(Ticket { slot, number }, question));
+    }
+
+    /// Called before a question is sent. Most that don't wait have a doubt, as with NOWAIT.
+    fn doubt(&mut self, c: &mut Context<'_>, is_tried: bool, awaits_commits: bool) {
+        let (number, seen) = (self.number, c.machine.visible());
+        let has_doubt = is_tried && !number.is_multiple_of(4);
+        let commits = match awaits_commits {
+            true => c.check.rivals.shown,
+            false => seen,
+        };
+        self.known = Knowledge {
+            asked: c.now,
+            commits: has_doubt.then_some(commits),
+        };
+        if has_doubt && c.plant != Plant::TrustsOwnCopy {
+            let doubt = Doubt {
+                since: number,
+                seen,
+                awaits_commits,
+            };
+            let slot = self.slot as u32;
+            (c.told).push(Message::Question(
+                Ticket { slot, number },
+                Question::Doubt { doubt },
+            ));
+        }
+    }
+
+    /// Fails unless a lock was refused for a transaction that may have been running.
+    fn assert_rival(&self, c: &mut Context<'_>, lock: Lock) {
+        let has_rival = (c.check.rivals).has_any((c.site, self.slot), lock, self.known);
+        // After a fault, a home keeps the locks of members that it does not hear.
+        assert!(
+            has_rival || c.habits.has_faults,
+            "{lock:?} is busy without a rival"
+        );
+        if self.known.commits.is_some() {
+            c.check.count("confirmed refusal");
+        }
     }
 
     fn wants(&self, c: &mut Context<'_>, wanted: Wanted) {
@@ -192,6 +240,7 @@ impl Session {
     pub fn step(&mut self, c: &mut Context<'_>, may_begin: bool) {
         let lock_state = &c.machine.lock_state;
         let state = self.state;
+        c.check.rivals.shown = c.check.rivals.shown.max(c.machine.visible());
         match state {
             State::Ready if self.fencing_token == 0 => self.begin(c, may_begin),
             State::Ready
@@ -226,7 +275,10 @@ impl Session {
             }
             State::Multicast => match self.verdict.take() {
                 Some(Some(gid)) if self.held.is_some() => self.state = State::Held(gid),
-                Some(Some(gid)) => self.state = State::Committing(gid),
+                Some(Some(gid)) => {
+                    (c.check.rivals).reveals((c.site, self.slot), Reveal::Commit(gid));
+                    self.state = State::Committing(gid);
+                }
                 Some(None) => self.end(c, Gid::ZERO),
                 None => {}
             },
@@ -438,15 +490,7 @@ impl Session {
             }
             (Some(Answer::Again {}), _) => "again",
             (Some(_), _) => {
-                // After a fault, a home keeps the locks of members that it does not hear.
-                let has_rival = c
-                    .check
-                    .rivals
-                    .has_any((c.site, self.slot), lock, self.sent_at);
-                assert!(
-                    has_rival || c.habits.has_faults,
-                    "{lock:?} is busy without a rival"
-                );
+                self.assert_rival(c, lock);
                 "busy"
             }
             (None, _) if c.rng.per_mille(c.habits.cancelling) => "cancel",
@@ -615,6 +659,9 @@ impl Session {
         {
             return self.end(c, Gid::ZERO);
         }
+        if !changeset.is_hold() && c.plant != Plant::EndsUnmarked {
+            c.machine.backend_states[self.slot].begin_end(End::Ordered);
+        }
         self.multicast(c, changeset);
         self.state = State::Multicast;
     }
@@ -650,6 +697,8 @@ impl Session {
             }
         });
         backend_state.withdraw();
+        backend_state.finish_end();
+        (c.check.rivals).reveals((c.site, self.slot), Reveal::Rollback(c.now));
         let was_asking = matches!(
             self.state,
             State::Asked(..) | State::Collecting(_) | State::Ahead(_)

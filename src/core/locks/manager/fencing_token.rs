@@ -152,7 +152,7 @@ impl<S: Server> Manager<S> {
         self.server
             .with_table(|table| table.withhold_advisory(withholds));
         (self.home, self.remote_locks) = (Home::new(self.me), RemoteLocks::new(self.me));
-        self.granting = Default::default();
+        (self.granting, self.refusals) = Default::default();
         (self.borrowing, self.lending) = Default::default();
         self.surveys.clear();
         self.dismiss_all();
@@ -185,6 +185,7 @@ impl<S: Server> Manager<S> {
             self.forget_borrower(member);
             self.forget_asked(member);
             self.forget_prefetches(member);
+            self.refusals.forget_member(member);
             self.forget_surveyed(member);
         }
         for (member, fencing_token) in self.directory.fencing_tokens.clone() {

@@ -14,7 +14,7 @@ use crate::locks::frame::{Message, Ticket};
 use crate::locks::home::{Answers, Waiter};
 use crate::locks::key::{Held, Key, Lock, Owner, Space};
 use crate::locks::link::Slice;
-use crate::locks::request::Answer;
+use crate::locks::request::{Answer, WaitPolicy};
 use crate::locks::server::Server;
 use crate::locks::stock::Cursor;
 use crate::locks::survey::LockWait;
@@ -43,8 +43,11 @@ struct Next {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub shards: BTreeMap<Space, Shard>,
-    /// Requests for spaces that are not served yet, and for keys that are lent.
+    /// Requests for spaces that are not served yet, for keys that are lent, and those whose refusal
+    /// is not confirmed yet.
     deferred: Vec<Waiter>,
+    /// Requests about remote strong locks that don't wait, until they are free or confirmed busy.
+    tried: Vec<LockWait>,
     nexts: Vec<Next>,
     /// What earlier homes have told of sequences that nobody has used here yet.
     pub cursors: BTreeMap<Space, Cursor>,
@@ -82,6 +85,7 @@ impl State {
             shard.gid = shard.gid.max(gid);
         }
         self.deferred.retain(|waiter| waiter.owner.member != member);
+        self.tried.retain(|wait| wait.owner.member != member);
         self.nexts.retain(|next| next.from != member);
         self.has_news = true;
     }
@@ -140,12 +144,10 @@ impl<S: Server> Manager<S> {
                     lock,
                     weak,
                 };
-                if !lock.mode.is_weak() && (from != self.me || lock.key.keeps_out_own_member()) {
-                    self.remote_locks
-                        .raise(&self.server, wait, wait_policy, &mut answers);
-                } else if from == self.me {
-                    self.remote_locks
-                        .pass(&self.server, wait, wait_policy, &mut answers);
+                if self.is_doubted(owner, number) {
+                    self.granting.tried.push(wait);
+                } else {
+                    self.lock_remotely(wait, wait_policy, &mut answers);
                 }
             }
             Message::Next {
@@ -222,8 +224,43 @@ impl<S: Server> Manager<S> {
         self.send_answers(answers);
     }
 
+    /// Whether a request is for a remote strong lock, and not for a way past such locks.
+    fn raises(&self, LockWait { owner, lock, .. }: LockWait) -> bool {
+        !lock.mode.is_weak() && (owner.member != self.me || lock.key.keeps_out_own_member())
+    }
+
+    fn lock_remotely(&mut self, wait: LockWait, wait_policy: WaitPolicy, answers: &mut Answers) {
+        if self.raises(wait) {
+            (self.remote_locks).raise(&self.server, wait, wait_policy, answers);
+        } else if wait.owner.member == self.me {
+            (self.remote_locks).pass(&self.server, wait, wait_policy, answers);
+        }
+    }
+
+    /// Answers the requests in [`State::tried`] that are free by now, or surely not.
+    fn serve_tried(&mut self, answers: &mut Answers) {
+        for wait in std::mem::take(&mut self.granting.tried) {
+            let rivals = (self.remote_locks).rivals(&self.server, wait, self.raises(wait));
+            if self.may_answer(wait.owner, &rivals) {
+                self.lock_remotely(wait, WaitPolicy::Try {}, answers);
+            } else {
+                self.granting.tried.push(wait);
+            }
+        }
+    }
+
+    /// Whether a request would be refused for transactions that may have ended.
+    fn is_in_doubt(&mut self, waiter: &Waiter) -> bool {
+        self.is_doubted(waiter.owner, waiter.number) && {
+            let rivals = (self.server).with_table(|table| self.home.rivals(table, waiter));
+            !self.may_answer(waiter.owner, &rivals)
+        }
+    }
+
     pub(super) fn release(&mut self, owner: Owner, version: u64, locks: &[Lock], gid: Gid) {
+        self.prefetch.released(owner);
         let granting = &mut self.granting;
+        granting.tried.retain(|wait| wait.owner != owner);
         granting.deferred.retain(|waiter| waiter.owner != owner);
         (granting.nexts).retain(|next| (next.from, next.ticket.slot) != (owner.member, owner.slot));
         self.remote_locks.release(&self.server, owner, locks, gid);
@@ -340,7 +377,12 @@ impl<S: Server> Manager<S> {
             let is_lent = |lock: &Lock| self.lending.in_way(owner.member, lock.key).is_some();
             self.is_served(request.locks.space()) && !request.locks.iter().any(is_lent)
         });
-        let served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
+        let mut served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
+        served.retain(|waiter| {
+            let is_in_doubt = self.is_in_doubt(waiter);
+            deferred.extend(is_in_doubt.then_some(*waiter));
+            !is_in_doubt
+        });
         self.granting.deferred = deferred;
         debug_assert!(
             (served.iter()).all(|waiter| self.is_home_of(waiter.request.locks.space())),
@@ -357,6 +399,7 @@ impl<S: Server> Manager<S> {
         if has_news {
             self.publish_shards();
         }
+        self.serve_tried(&mut answers);
         self.remote_locks
             .serve(&self.server, self.last_gid, &mut answers);
         self.serve_jobs(&mut answers);
@@ -370,6 +413,7 @@ impl<S: Server> Manager<S> {
         self.granting.nexts = nexts;
         self.send_answers(answers);
         self.grant_prefetch();
+        self.confirm();
         self.lend();
     }
 

@@ -20,7 +20,9 @@ use crate::bounds;
 use crate::ids::{Gid, MemberId};
 use crate::locks::ahead::{Ahead, Grant, Values};
 use crate::locks::frame::{Message, Ticket};
+use crate::locks::home::Waiter;
 use crate::locks::key::{Key, Lock, Owner, Space};
+use crate::locks::lock_state::End;
 use crate::locks::request::{Answer, WaitPolicy};
 use crate::locks::server::Server;
 use crate::locks::table::Table;
@@ -63,8 +65,23 @@ impl Asked {
     }
 }
 
+/// The answer to SKIP LOCKED, until the members of the holders have confirmed its busy rows. Its
+/// locks are granted already. A later choice would meet more rows that have changed.
+#[derive(Debug)]
+struct Unconfirmed {
+    owner: Owner,
+    number: u64,
+    /// Version of the directory with which it was made.
+    version: u64,
+    grant: Grant,
+    /// The candidates that are not in `grant.busy` yet, with each holder that has released nothing
+    /// since.
+    held: Vec<(Lock, Owner)>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct State {
+    unconfirmed: Vec<Unconfirmed>,
     open: BTreeMap<u32, Open>,
     /// Requests that wait until the home serves their spaces, or has got them back.
     deferred: Vec<Asked>,
@@ -78,7 +95,14 @@ impl State {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.open.is_empty() && self.deferred.is_empty()
+        self.open.is_empty() && self.deferred.is_empty() && self.unconfirmed.is_empty()
+    }
+
+    /// Notes that a session has released locks here.
+    pub fn released(&mut self, owner: Owner) {
+        for answer in &mut self.unconfirmed {
+            answer.held.retain(|(_, holder)| *holder != owner);
+        }
     }
 
     pub fn is_open(&self, slot: u32) -> bool {
@@ -88,6 +112,7 @@ impl State {
     /// Whether a request of a session waits at this home.
     pub fn defers(&self, owner: Owner) -> bool {
         self.deferred.iter().any(|asked| asked.owner == owner)
+            || self.unconfirmed.iter().any(|answer| answer.owner == owner)
     }
 
     /// What such requests are for, each with the member that asks.
@@ -146,6 +171,7 @@ impl<S: Server> Manager<S> {
                 round,
                 request: part,
             };
+            self.send_doubt(home, ticket);
             self.send(home, message);
         }
         self.send_loan_requests(ticket.slot);
@@ -261,6 +287,12 @@ impl<S: Server> Manager<S> {
             .deferred
             .retain(|asked| asked.owner.member != member);
         prefetch.granted.retain(|owner, _| owner.member != member);
+        prefetch
+            .unconfirmed
+            .retain(|answer| answer.owner.member != member);
+        for answer in &mut prefetch.unconfirmed {
+            answer.held.retain(|(_, holder)| holder.member != member);
+        }
         let awaited = prefetch.open.iter_mut();
         let slots = awaited.filter_map(|(slot, o)| o.awaited.remove(&member).then_some(*slot));
         for slot in Vec::from_iter(slots) {
@@ -298,6 +330,9 @@ impl<S: Server> Manager<S> {
     /// Takes back what a request has got, because its session has not waited for the answer.
     pub(super) fn withdrawn(&mut self, owner: Owner, number: u64, version: u64) {
         self.prefetch.deferred.retain(|asked| asked.owner != owner);
+        self.prefetch
+            .unconfirmed
+            .retain(|answer| answer.owner != owner);
         let last = self.prefetch.granted.remove(&owner);
         if let Some((_, locks, values)) = last.filter(|last| last.0 == number) {
             self.release(owner, version, &locks, Gid::ZERO);
@@ -323,16 +358,39 @@ impl<S: Server> Manager<S> {
                 self.prefetch.deferred.push(asked);
                 continue;
             }
-            let (Owner { member, slot }, number) = (asked.owner, asked.number);
-            let (ticket, grant) = (Ticket { slot, number }, self.offer(&asked));
-            if member == self.me {
+            let Asked { owner, number, .. } = asked;
+            let (version, (grant, held)) = (self.directory.version, self.offer(&asked));
+            if owner.member == self.me {
                 // Its locks are recorded now, so nothing may come in between.
-                self.granted(member, self.directory.version, ticket, grant);
+                let slot = owner.slot;
+                self.granted(self.me, version, Ticket { slot, number }, grant);
             } else {
                 let kept = (number, grant.locks.clone(), grant.values.clone());
-                self.prefetch.granted.insert(asked.owner, kept);
-                self.send(member, Message::Grant { ticket, grant });
+                self.prefetch.granted.insert(owner, kept);
+                self.prefetch.unconfirmed.push(Unconfirmed {
+                    owner,
+                    number,
+                    version,
+                    grant,
+                    held,
+                });
             }
+        }
+        self.send_confirmed_grants();
+    }
+
+    fn send_confirmed_grants(&mut self) {
+        for mut answer in std::mem::take(&mut self.prefetch.unconfirmed) {
+            let (Owner { member, slot }, number) = (answer.owner, answer.number);
+            let holders = Vec::from_iter(answer.held.iter().map(|(_, holder)| *holder));
+            if !self.are_all_confirmed(answer.owner, &holders) {
+                self.prefetch.unconfirmed.push(answer);
+                continue;
+            }
+            answer.held.dedup_by_key(|(lock, _)| *lock);
+            let (ticket, mut grant) = (Ticket { slot, number }, answer.grant);
+            grant.busy.extend(answer.held.iter().map(|(lock, _)| *lock));
+            self.send_as_of(answer.version, member, Message::Grant { ticket, grant });
         }
     }
 
@@ -344,7 +402,9 @@ impl<S: Server> Manager<S> {
                 && !self.is_served(space)
         };
         let is_lent = |key| self.lending.in_way(asked.owner.member, key).is_some();
+        let is_behind = self.is_doubted(asked.owner, asked.number) && self.is_behind(asked.owner);
         !locks.iter().any(|lock| is_awaited(lock.key.space))
+            && !is_behind
             && !asked.keys().any(is_lent)
             && draws.iter().all(|draw| {
                 !self.is_current(draw.sequence, asked.version)
@@ -352,7 +412,8 @@ impl<S: Server> Manager<S> {
             })
     }
 
-    fn offer(&mut self, asked: &Asked) -> Grant {
+    /// Grants what is free. Also returns [`Unconfirmed::held`].
+    fn offer(&mut self, asked: &Asked) -> (Grant, Vec<(Lock, Owner)>) {
         let Asked {
             owner,
             round,
@@ -396,15 +457,28 @@ impl<S: Server> Manager<S> {
         }
         let choice = asked.request.choice;
         let wait_policy = choice.map_or(WaitPolicy::Wait {}, |_| WaitPolicy::Try {});
+        let ends_here = |Owner { member, slot }| {
+            member == self.me
+                && self.server.backend_state(slot).progress().end() == Some(End::Local)
+        };
+        let (is_doubted, mut held) = (self.is_doubted(owner, asked.number), Vec::new());
         self.server.with_table(|table| {
             let mut left = choice.map_or(u32::MAX, |choice| choice.limit);
             for lock in locks {
-                let is_free = left > 0 && self.home.is_free(table, owner, lock, wait_policy);
+                let waiter = Waiter::for_lock(owner, lock, wait_policy);
+                let is_free = left > 0 && self.home.is_free(table, &waiter);
                 if left == 0 || !is_free && choice.is_none() {
                     break;
                 }
                 if !is_free {
-                    grant.busy.push(lock);
+                    let mut rivals = self.home.rivals(table, &waiter);
+                    // While the table is locked, no holder of this member can finish its end.
+                    rivals.retain(|rival| !is_doubted || !ends_here(*rival));
+                    if !is_doubted || rivals.iter().any(|rival| rival.member == self.me) {
+                        grant.busy.push(lock);
+                    } else {
+                        held.extend(rivals.into_iter().map(|rival| (lock, rival)));
+                    }
                     continue;
                 }
                 let gid = table.last_gid(&[lock]);
@@ -421,6 +495,6 @@ impl<S: Server> Manager<S> {
                 left -= 1;
             }
         });
-        grant
+        (grant, held)
     }
 }

@@ -39,6 +39,11 @@ impl Pending {
         }
     }
 
+    /// Whether it is for locks, and the session in this slot has given up on it.
+    pub fn is_abandoned(&self, table: &Table<'_>, slot: u32) -> bool {
+        !self.locks().is_empty() && !table.is_asking(slot, self.number)
+    }
+
     /// The locks that the session has if it is granted.
     fn kept(&self) -> &[Lock] {
         match self.question {
@@ -61,6 +66,7 @@ impl<S: Server> Manager<S> {
             })),
             Question::Spread { gid } => self.spread(ticket, gid),
             _ if self.since() == 0 => self.answer(ticket, Answer::Lost {}),
+            Question::Doubt { doubt } => self.note_doubt(ticket, doubt),
             Question::Signal {
                 member,
                 pid,
@@ -192,11 +198,13 @@ impl<S: Server> Manager<S> {
                 let members = self.homes(lock);
                 let message = self.remote_lock_message(ticket, lock, wait_policy);
                 for member in &members {
+                    self.send_doubt(*member, ticket);
                     self.send(*member, message.clone());
                 }
                 return members;
             }
             Question::Pass { lock, wait_policy } => {
+                self.send_doubt(self.me, ticket);
                 self.send(self.me, self.remote_lock_message(ticket, lock, wait_policy));
                 return [self.me].into_iter().collect();
             }
@@ -216,6 +224,7 @@ impl<S: Server> Manager<S> {
         let is_sequence = !matches!(question, Question::Acquire { .. });
         self.make_way_for(is_sequence.then_some(space).into_iter());
         let home = self.directory.home(space).member;
+        self.send_doubt(home, ticket);
         self.send(home, message);
         if space.is_relation() {
             self.send_loan_requests(ticket.slot);
@@ -291,9 +300,7 @@ impl<S: Server> Manager<S> {
             let mut slots = table.releasing();
             slots.retain(|slot| !self.pending.contains_key(slot) && !self.prefetch.is_open(*slot));
             slots.extend(self.prefetch.abandoned(table));
-            let is_void = |(slot, p): &(&u32, &Pending)| {
-                !p.locks().is_empty() && !table.is_asking(**slot, p.number)
-            };
+            let is_void = |(slot, p): &(&u32, &Pending)| p.is_abandoned(table, **slot);
             slots.extend(self.pending.iter().filter(is_void).map(|(slot, _)| *slot));
             slots
         });
@@ -398,6 +405,7 @@ impl<S: Server> Manager<S> {
             }
         }
         for (ticket, lock, wait_policy) in asked {
+            self.send_doubt(member, ticket);
             self.send(member, self.remote_lock_message(ticket, lock, wait_policy));
         }
     }

@@ -1,8 +1,9 @@
 //! Values of sequences that were handed out and that nobody has used: they go back to their home.
 //!
-//! Handing them out again is safe, because nobody has seen them, and the stock takes them back only
-//! if they are still the last ones handed out. So values keep rising. The stock must also belong to
-//! the current epoch of the home. Values that it refuses only leave a gap.
+//! Handing them out again is safe, because nobody has got them. The stock takes them back only if
+//! they are still the last ones handed out, and `last_value` has not included them. So values keep
+//! rising. The stock must also belong to the current epoch of the home. Values that it refuses only
+//! leave a gap.
 
 use super::Manager;
 use crate::ids::Gid;

@@ -91,6 +91,11 @@ impl<const N: usize> Ring<N> {
         N.saturating_sub(tail.wrapping_sub(self.head.0.load(Ordering::Acquire)) as usize)
     }
 
+    /// Whether the receiver has taken all messages. Only the one sender may call this.
+    pub fn is_empty(&self) -> bool {
+        self.room() == N
+    }
+
     /// Drops all messages. Neither side may use the ring meanwhile.
     pub fn reset(&self) {
         self.head.0.store(0, Ordering::Release);

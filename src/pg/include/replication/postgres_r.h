@@ -44,6 +44,8 @@
 #include "utils/guc.h"
 #include "utils/relcache.h"
 #include "utils/snapshot.h"
+#include "utils/wait_classes.h"
+#include "utils/wait_event.h"
 
 /*
  * This process is connected to a replicated database and its changes are
@@ -804,11 +806,26 @@ extern PGDLLIMPORT bool pgr_statement_waited;
 
 extern void pgr_do_before_later_snapshot(void);
 
+/* Counts the occasions on which this process may have learnt what others have done. */
+extern PGDLLIMPORT uint64 pgr_news;
+
+/* The process is about to wait for this event. */
+static inline void
+pgr_waits(uint32 event)
+{
+	uint32		class = event & 0xFF000000U;
+
+	/* Disks, parallel workers and a client's full socket tell it nothing. */
+	if (class != PG_WAIT_IO && class != PG_WAIT_IPC && event != WAIT_EVENT_CLIENT_WRITE)
+		pgr_news++;
+}
+
 /* A statement has ended, or more of the client's commands have been read. */
 static inline void
 pgr_next_statement(void)
 {
 	pgr_statement_waited = false;
+	pgr_news++;
 }
 
 /* A READ COMMITTED transaction is about to take another snapshot. */
@@ -816,8 +833,7 @@ static inline void
 pgr_before_later_snapshot(void)
 {
 	if (pgr_replicated() &&
-		(((replication_consistency & PGR_CONSISTENCY_READS) && !pgr_statement_waited) ||
-		 pgr_reads_after))
+		((replication_consistency & PGR_CONSISTENCY_READS) || pgr_reads_after))
 		pgr_do_before_later_snapshot();
 }
 
@@ -957,6 +973,16 @@ pgr_unlocked_all(LOCKMETHODID method)
 {
 	if (unlikely(pgr_takes_locks) && method == USER_LOCKMETHOD)
 		pgr_do_unlocked_all();
+}
+
+/* The transaction is about to be rolled back at all levels.  Raises nothing. */
+extern void pgr_do_aborts(void);
+
+static inline void
+pgr_aborts(void)
+{
+	if (unlikely(pgr_takes_locks))
+		pgr_do_aborts();
 }
 
 /* Around the release of all locks of the session, one by one.  Raises nothing. */

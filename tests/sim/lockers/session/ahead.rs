@@ -49,6 +49,7 @@ impl Session {
         }
         self.prefetched_gid = self.prefetch_borrowed(c, &mut request);
         self.number += 1;
+        self.doubt(c, request.choice.is_some(), false);
         let (slot, number) = (self.slot as u32, self.number);
         c.machine.with_table(|table| table.set_asking(slot, number));
         let fetches = c.rng.per_mille(c.habits.fetching).then_some(SERIAL.space);
@@ -95,6 +96,12 @@ impl Session {
         );
         if !grant.busy.is_empty() {
             c.check.count("skipped");
+            // SKIP LOCKED has only rows.
+            let rows = grant
+                .busy
+                .iter()
+                .filter(|lock| lock.key.space.is_relation());
+            rows.for_each(|lock| self.assert_rival(c, *lock));
             self.plan.retain(|lock| !grant.busy.contains(lock));
         }
         for mut values in grant.values {

@@ -1,0 +1,229 @@
+//! Only the holder's member may say that a lock is busy.
+//!
+//! A transaction releases its locks in its heap, at each home and on each member, one after the
+//! other. Whoever has seen one of these steps may ask for another of its locks, and must get that.
+//! So a request with a [`Doubt`] is refused only after a question to the member of a holder:
+//!
+//! - A session marks its transaction as ending before anything reveals the end. Its member answers
+//!   when the transactions that were so marked have sent their releases. These go ahead of the
+//!   answer on the same link.
+//! - A lock that is still held after the answer was therefore held, by a running transaction, at
+//!   some time since the session could last learn anything.
+//! - An ending transaction waits for no session, so this wait is in no deadlock.
+//! - What a silent member holds, and what is withheld after an expulsion, is busy without an
+//!   answer.
+
+use super::Manager;
+use crate::ids::{Gid, MemberId};
+use crate::limits::{NOWAIT_SILENCE_TICKS, SKIP_SILENCE_TICKS};
+use crate::locks::frame::{Message, Ticket};
+use crate::locks::key::Owner;
+use crate::locks::lock_state::{End, Progress};
+use crate::locks::request::Doubt;
+use crate::locks::server::Server;
+use std::collections::BTreeMap;
+
+/// The last doubt of a session, on a member that may refuse it a lock.
+#[derive(Debug)]
+struct Inquiry {
+    /// The number of its request.
+    number: u64,
+    doubt: Doubt,
+    /// The members that were asked, with the GIDs of their answers.
+    asked: BTreeMap<MemberId, Option<Gid>>,
+}
+
+/// An answer that this member owes.
+#[derive(Debug)]
+struct Owed {
+    to: MemberId,
+    asker: Owner,
+    doubt: Doubt,
+    /// The slots that have not sent their releases yet, each with its transaction if that is
+    /// awaited.
+    awaited: Vec<(u32, Option<Progress>)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The last doubts of this member's sessions, with the numbers of their questions.
+    own: BTreeMap<u32, (u64, Doubt)>,
+    inquiries: BTreeMap<Owner, Inquiry>,
+    owed: Vec<Owed>,
+}
+
+impl State {
+    pub fn is_idle(&self) -> bool {
+        self.owed.is_empty()
+    }
+
+    pub fn forget_member(&mut self, member: MemberId) {
+        self.owed.retain(|owed| owed.to != member);
+        self.inquiries.retain(|asker, _| asker.member != member);
+        // It is asked again under its next fencing token.
+        for inquiry in self.inquiries.values_mut() {
+            inquiry.asked.remove(&member);
+        }
+    }
+}
+
+/// The member of the session that asks.
+impl<S: Server> Manager<S> {
+    pub(super) fn note_doubt(&mut self, ticket: Ticket, doubt: Doubt) {
+        (self.refusals.own).insert(ticket.slot, (ticket.number, doubt));
+    }
+
+    /// Called before a request is sent.
+    pub(super) fn send_doubt(&mut self, to: MemberId, ticket: Ticket) {
+        if let Some(&(number, doubt)) = self.refusals.own.get(&ticket.slot)
+            && number == ticket.number
+        {
+            self.send(to, Message::Doubt { ticket, doubt });
+        }
+    }
+}
+
+/// The member that may refuse.
+impl<S: Server> Manager<S> {
+    pub(super) fn doubted(&mut self, member: MemberId, ticket: Ticket, doubt: Doubt) {
+        let Ticket { slot, number } = ticket;
+        let asker = Owner { member, slot };
+        let last = self.refusals.inquiries.remove(&asker);
+        let same = last.filter(|last| last.doubt.since == doubt.since);
+        let asked = same.map(|last| last.asked).unwrap_or_default();
+        let inquiry = Inquiry {
+            number,
+            doubt,
+            asked,
+        };
+        self.refusals.inquiries.insert(asker, inquiry);
+    }
+
+    pub(super) fn is_doubted(&self, asker: Owner, number: u64) -> bool {
+        (self.refusals.inquiries.get(&asker)).is_some_and(|inquiry| inquiry.number == number)
+    }
+
+    /// Whether a session has seen commits whose rows are still locked here.
+    pub(super) fn is_behind(&self, asker: Owner) -> bool {
+        let inquiry = self.refusals.inquiries.get(&asker);
+        inquiry.is_some_and(|inquiry| self.last_gid < inquiry.doubt.seen)
+    }
+
+    /// Whether a request that these sessions keep out can be answered: there are none, or one is
+    /// confirmed. Asks their members, unless that is done.
+    pub(super) fn may_answer(&mut self, asker: Owner, rivals: &[Owner]) -> bool {
+        self.inquire(asker, rivals);
+        rivals.is_empty()
+            || !self.is_behind(asker) && rivals.iter().any(|r| self.is_confirmed(asker, r.member))
+    }
+
+    /// Like [`Manager::may_answer`], for the holders of several locks.
+    pub(super) fn are_all_confirmed(&mut self, asker: Owner, holders: &[Owner]) -> bool {
+        self.inquire(asker, holders);
+        holders.iter().all(|h| self.is_confirmed(asker, h.member))
+    }
+
+    fn inquire(&mut self, asker: Owner, rivals: &[Owner]) {
+        for &Owner { member, .. } in rivals {
+            let inquiry = self.refusals.inquiries.get_mut(&asker);
+            let Some(inquiry) = inquiry.filter(|i| !i.asked.contains_key(&member)) else {
+                continue;
+            };
+            inquiry.asked.insert(member, None);
+            // An answer for SKIP LOCKED must also serve for rows that the statement meets later.
+            let doubt = inquiry.doubt;
+            let named = (rivals.iter()).filter(|r| doubt.awaits_commits && r.member == member);
+            let slots = named.map(|rival| rival.slot).collect();
+            let message = Message::Confirm {
+                asker,
+                doubt,
+                slots,
+            };
+            self.send(member, message);
+        }
+    }
+
+    fn is_confirmed(&self, asker: Owner, member: MemberId) -> bool {
+        let Some(Inquiry { doubt, asked, .. }) = self.refusals.inquiries.get(&asker) else {
+            return true;
+        };
+        let patience = match doubt.awaits_commits {
+            true => NOWAIT_SILENCE_TICKS,
+            false => SKIP_SILENCE_TICKS,
+        };
+        let is_silent = || (self.links.get(&member)).is_none_or(|link| link.silence >= patience);
+        let answer = asked.get(&member).copied().flatten();
+        answer.is_some_and(|gid| gid <= self.last_gid) || member != self.me && is_silent()
+    }
+
+    pub(super) fn was_confirmed(&mut self, from: MemberId, asker: Owner, since: u64, gid: Gid) {
+        let inquiry = self.refusals.inquiries.get_mut(&asker);
+        if let Some(inquiry) = inquiry.filter(|inquiry| inquiry.doubt.since == since) {
+            inquiry.asked.insert(from, Some(gid));
+        }
+    }
+}
+
+/// The member of a holder.
+impl<S: Server> Manager<S> {
+    pub(super) fn asked_to_confirm(
+        &mut self,
+        to: MemberId,
+        asker: Owner,
+        doubt: Doubt,
+        mut slots: Vec<u32>,
+    ) {
+        if slots.is_empty() {
+            slots = self.server.with_table(|table| table.row_lockers());
+            slots.extend(self.pending.keys());
+        }
+        slots.retain(|slot| *slot < self.server.slots());
+        let is_awaited = |p: &Progress| doubt.awaits_commits || p.end() == Some(End::Local);
+        let progress = |slot| Some(self.server.backend_state(slot).progress()).filter(is_awaited);
+        let awaited = slots.into_iter().map(|slot| (slot, progress(slot)));
+        let owed = Owed {
+            to,
+            asker,
+            doubt,
+            awaited: awaited.collect(),
+        };
+        self.refusals.owed.push(owed);
+    }
+
+    fn is_still_ending(&self, slot: u32, progress: Progress) -> bool {
+        let session = self.server.backend_state(slot);
+        // One that was not watched may have finished just before.
+        session.is_still_ending(progress) && (!session.watch() || session.is_still_ending(progress))
+    }
+
+    /// Sends the answers that are due.
+    pub(super) fn confirm(&mut self) {
+        for mut owed in std::mem::take(&mut self.refusals.owed) {
+            for (slot, progress) in &mut owed.awaited {
+                progress.take_if(|progress| !self.is_still_ending(*slot, *progress));
+            }
+            self.server.with_table(|table| {
+                let abandoned = self.prefetch.abandoned(table);
+                owed.awaited.retain(|(slot, progress)| {
+                    progress.is_some()
+                        || table.is_releasing(*slot)
+                        || abandoned.contains(slot)
+                        || (self.pending.get(slot)).is_some_and(|p| p.is_abandoned(table, *slot))
+                });
+            });
+            if !owed.awaited.is_empty() {
+                self.refusals.owed.push(owed);
+                continue;
+            }
+            let Owed {
+                to, asker, doubt, ..
+            } = owed;
+            let gid = match doubt.awaits_commits {
+                true => self.last_gid,
+                false => Gid::ZERO,
+            };
+            let since = doubt.since;
+            self.send(to, Message::Confirmed { asker, since, gid });
+        }
+    }
+}

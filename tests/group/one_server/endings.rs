@@ -1,0 +1,183 @@
+//! Once anybody can know that a transaction has ended, none of its locks is refused.
+
+use super::trips::with_home;
+use super::{
+    TABLE, Waiting, await_any, fails, go_on, number, outcome_beside, run, session, watcher,
+};
+use crate::held::Held;
+use nix::sys::signal::Signal;
+use support::TestGroup;
+
+const OBJECTS: &str =
+    "CREATE EXTENSION injection_points; CREATE TABLE locked (); CREATE TABLE read ();
+    CREATE TABLE log (id int4)";
+const HOLD: &str =
+    "BEGIN; SELECT FROM t FOR UPDATE; SELECT pg_advisory_xact_lock(1); LOCK locked; TABLE read";
+/// What gets each of those locks without waiting, and what it returns then.
+const TOLD: [(&str, &str); 4] = [
+    ("SELECT id FROM t WHERE id = 2 FOR UPDATE NOWAIT", "2"),
+    ("SELECT pg_try_advisory_xact_lock(1)", "t"),
+    (
+        "BEGIN; LOCK locked IN SHARE MODE NOWAIT; LOCK read NOWAIT; SELECT 1; ROLLBACK",
+        "1",
+    ),
+    (
+        "BEGIN; LOCK locked IN ACCESS SHARE MODE NOWAIT; SELECT 1; ROLLBACK",
+        "1",
+    ),
+];
+const SKIPPED: [(&str, &str); 2] = [
+    ("SELECT id FROM t WHERE id = 2 FOR UPDATE SKIP LOCKED", "2"),
+    (
+        "SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED",
+        "1",
+    ),
+];
+const PAST_READER: (&str, &str) = ("BEGIN; LOCK read NOWAIT; SELECT 1; ROLLBACK", "1");
+
+fn group(name: &str) -> TestGroup {
+    with_home(name, &format!("{TABLE} {OBJECTS}"))
+}
+
+#[test]
+fn a_transaction_that_has_ended_in_its_heap_has_ended_everywhere() {
+    const POINT: &str = "replication-lock-release";
+    let group = group("endings-local");
+    let stop =
+        format!("SELECT injection_points_set_local(), injection_points_attach('{POINT}', 'wait')");
+    let stands = format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{POINT}'");
+    // Member 1 is the home.
+    for (holder, asker, end) in [
+        (2, 1, "ROLLBACK"),
+        (2, 3, "COMMIT"),
+        (1, 2, "ROLLBACK"),
+        (2, 2, "COMMIT"),
+    ] {
+        // At this point, one server also has the weak table locks of its own sessions.
+        let past_reader = (holder != asker).then_some(PAST_READER);
+        let told = TOLD
+            .into_iter()
+            .filter(|(sql, _)| holder != asker || !sql.contains("LOCK read"));
+        for (sql, wanted) in told.chain(SKIPPED).chain(past_reader) {
+            let mut rival = session(&group, holder, &format!("{HOLD}; {stop}"));
+            let found = std::thread::scope(|scope| {
+                scope.spawn(|| run(&mut rival, end));
+                await_any(&mut watcher(&group, holder), &stands);
+                outcome_beside(&group, asker, sql, || go_on(&group, holder, POINT))
+            });
+            assert_eq!(found, wanted, "{sql}, on {asker} after {end} on {holder}");
+        }
+    }
+}
+
+#[test]
+fn a_commit_that_another_member_shows_has_ended_on_its_own() {
+    let group = group("endings-ordered");
+    let mut count = 0;
+    for asker in [1, 3] {
+        for (sql, wanted) in TOLD.into_iter().chain([PAST_READER]) {
+            let mut rival = session(&group, 2, &format!("{HOLD}; INSERT INTO log VALUES (1)"));
+            let held = Held::commits(&group, 2);
+            count += 1;
+            let found = std::thread::scope(|scope| {
+                scope.spawn(|| run(&mut rival, "COMMIT"));
+                group.await_own(&group.servers[asker - 1], "SELECT count(*) FROM log", count);
+                outcome_beside(&group, asker, sql, || drop(held))
+            });
+            assert_eq!(found, wanted, "{sql}, on {asker}");
+        }
+    }
+}
+
+#[test]
+fn the_rows_of_a_large_transaction_are_free_at_once() {
+    let group = with_home(
+        "endings-slices",
+        "CREATE TABLE t (id int4 PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 30000)",
+    );
+    for _ in 0..3 {
+        let mut rival = session(
+            &group,
+            2,
+            "BEGIN; SELECT count(*) FROM (SELECT FROM t ORDER BY id FOR UPDATE) s",
+        );
+        let both = "SELECT FROM t WHERE id = 30000 FOR UPDATE; SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT";
+        let waiting = Waiting::begin(&group, group.client(3), both);
+        run(&mut rival, "ROLLBACK");
+        waiting.ends_with("00000");
+    }
+}
+
+#[test]
+fn what_runs_or_is_silent_stays_busy() {
+    let group = group("endings-busy");
+    let mut rival = session(&group, 2, HOLD);
+    for asker in 1..=3 {
+        let found = TOLD.map(|(sql, _)| outcome_beside(&group, asker, sql, || ()));
+        assert_eq!(found, ["55P03", "f", "55P03", "55P03"]);
+        let found = SKIPPED.map(|(sql, _)| outcome_beside(&group, asker, sql, || ()));
+        assert_eq!(found, ["", ""]);
+    }
+    run(&mut rival, "ROLLBACK");
+
+    // Its member is expelled at last, and its advisory locks are withheld even then.
+    run(&mut rival, "SELECT pg_advisory_lock(1)");
+    let (mut asker, silent) = (group.client(3), &group.servers[1]);
+    silent.signal_all(Signal::SIGSTOP).expect("stop");
+    let is_free = number(&mut asker, "pg_try_advisory_lock(1)::int4");
+    silent.signal_all(Signal::SIGCONT).expect("go on");
+    assert_eq!(is_free, 0);
+    group.allow_lost_locks();
+}
+
+#[test]
+fn a_waiter_of_its_own_member_keeps_no_transaction_from_its_row() {
+    let group = group("endings-own-row");
+    for member in [1, 2] {
+        let mut holder = session(&group, member, "BEGIN; UPDATE t SET v = 1 WHERE id = 1");
+        let update = "UPDATE t SET v = 2 WHERE id = 1";
+        let waiting = Waiting::begin_locally(&group, member, group.client(member), update);
+        let own = "SELECT count(*) FROM (SELECT FROM t WHERE id = 1 FOR UPDATE SKIP LOCKED) s";
+        assert_eq!(number(&mut holder, own), 1);
+        run(&mut holder, "SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT");
+        let mut other = group.client(member);
+        fails(
+            &mut other,
+            "SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT",
+            "55P03",
+        );
+        run(&mut holder, "COMMIT");
+        waiting.ends_with("00000");
+    }
+}
+
+#[test]
+fn a_burst_of_releases_fails_nothing() {
+    let init =
+        "CREATE TABLE t AS SELECT generate_series(1, 60) id; ALTER TABLE t ADD PRIMARY KEY (id);
+        CREATE TABLE big (id int4 PRIMARY KEY)";
+    let group = with_home("endings-burst", init);
+    // With so many locks of another member, the home must hear of every release.
+    let _loader = session(
+        &group,
+        2,
+        "BEGIN; INSERT INTO big SELECT generate_series(1, 40000)",
+    );
+    let update = |id| format!("UPDATE t SET id = id WHERE id = {id};");
+    let nested = String::from_iter((1..=60).map(|id| format!("SAVEPOINT s; {}", update(id))));
+    let mut client = group.client(1);
+    for _ in 0..10 {
+        let (lock, unlock) = (
+            "SELECT pg_advisory_lock(id) FROM t",
+            "SELECT pg_advisory_unlock(id) FROM t",
+        );
+        run(&mut client, &format!("{lock}; {} {unlock}", update(1)));
+        run(
+            &mut client,
+            &format!(
+                "BEGIN; SAVEPOINT a; {nested} ROLLBACK TO a; {} COMMIT",
+                update(1)
+            ),
+        );
+    }
+}
