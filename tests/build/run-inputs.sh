@@ -50,7 +50,8 @@ export PGPASSWORD=x
 member() { on "$1" pgr run -D data --peers a,b --secret-file ../secret --form; }
 is_ready() { on "$1" pgr wait -D data --members 2 --timeout 2 2>>"$work/log"; }
 grown() {
-	each boot a b && each gets_ready a b &&
+	# A member that another counts has had its last restart.
+	each boot a b && gets_ready a && on a pg_isready -q -h b && gets_ready b &&
 		[ "$(on b psql -XAt -U postgres app -c 'TABLE items')" = 7 ]
 }
 step "the same command makes a group of it" grown

@@ -100,7 +100,9 @@ impl Machine {
                 )),
                 Err(why) => Err(format!("{WAITING_FOR_COPY}: {why}")),
             };
-            let options = server::with_room_for_prepared(options)?;
+            let mut options = server::with_room_for_prepared(options)?;
+            // Nobody may count on a member that restarts once more.
+            options.server.push(format!("--{}=on", drain::SETTING));
             Server::start(&options, &self.watch, &self.target, Purpose::Setup)?.until(has_copy)?;
             data.unmark(JOINING)?;
         }
