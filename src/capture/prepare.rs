@@ -281,7 +281,8 @@ pub fn await_rows(rows: &[Lock], waits: bool) -> Result<bool> {
 }
 
 /// Checks a transaction that is about to be prepared on this server alone, and releases its locks
-/// on relations that it only read.
+/// on relations that it only read. It marks those that it keeps, so that the strong locks of other
+/// members wait for it.
 pub fn check_alone() -> Result<()> {
     serializable::check_uncaptured()?;
     match transaction::extent() {
@@ -289,19 +290,24 @@ pub fn check_alone() -> Result<()> {
         Extent::Locks => return Err(refused::prepare_alone("locked data that is replicated")),
         Extent::Nothing => {}
     }
-    let mut given_back = Vec::new();
+    let (mut given_back, mut kept) = (Vec::new(), Vec::new());
     for lock in locks::of_relations()? {
-        let Some(weak) = weak_modes(lock)? else {
-            // A reader of an unlogged table would stop the helper that changes its schema.
-            let read = lock.modes().filter(|mode| *mode == ACCESS_SHARE);
-            given_back.extend(read.map(|mode| (lock, mode)));
-            continue;
-        };
+        let weak = weak_modes(lock)?;
         for mode in lock.modes() {
-            if mode > weak {
+            // A reader of an unlogged table would stop the helper that changes its schema.
+            if mode <= weak.unwrap_or(ACCESS_SHARE) {
+                given_back.push((lock, mode));
+            } else if weak.is_none() && (mode <= ROW_EXCLUSIVE || !membership::is_member()) {
+                kept.push((lock, mode));
+            } else {
                 return Err(refused::prepare_alone(&strong(lock.relation)?));
             }
-            given_back.push((lock, mode));
+        }
+    }
+    for (lock, mode) in kept {
+        let tag = locks::relation_tag(lock.database, lock.relation);
+        if let Some(mark) = two_phase::unpinned_mark(tag) {
+            locks::take_tag(&mark, mode, true)?;
         }
     }
     given_back

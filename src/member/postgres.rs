@@ -4,7 +4,7 @@ use crate::pg::guard::Result;
 use crate::pg::heap::Context;
 use crate::pg::locks::{self, RelationLock};
 use crate::pg::slots::{self, LocalSlot};
-use crate::pg::{activity, elog, group_locks, heap, latch, shmem, sys, victim};
+use crate::pg::{activity, elog, group_locks, heap, latch, shmem, sys, two_phase, victim};
 use crate::process::{databases, failover};
 use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, MemberId};
@@ -55,13 +55,13 @@ impl Postgres {
 
 /// The result of a look into the lock manager, which fails only for want of memory. Then nobody
 /// seems to be in the way, and certification decides.
-fn or_nothing<T>(found: Result<Vec<T>>) -> Vec<T> {
+fn or_nothing<T: Default>(found: Result<T>) -> T {
     found.unwrap_or_else(|error| {
         elog::log(
             sys::WARNING,
             &format!("could not look at sessions and their locks: {error}"),
         );
-        Vec::new()
+        T::default()
     })
 }
 
@@ -122,6 +122,16 @@ impl Server for Postgres {
             _ => false,
         };
         all.filter(is_awaited).collect()
+    }
+
+    fn has_unpinned_holder(&self, remote_lock: Lock) -> bool {
+        let database = shmem::group().database.load(Ordering::SeqCst);
+        let tag = group_locks::tag_of(remote_lock.key, database).filter(|_| two_phase::has_any());
+        let Some(mark) = tag.and_then(two_phase::unpinned_mark) else {
+            return false;
+        };
+        let found = victim::blockers(&mark, remote_lock.mode.lock_number());
+        or_nothing(found.map(|holders| holders.prepared || !holders.running.is_empty()))
     }
 
     fn weak_locks(&self) -> Vec<(u32, Lock)> {

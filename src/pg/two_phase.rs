@@ -43,6 +43,19 @@ pub fn has_any() -> bool {
     unsafe { sys::pgr_shim_has_prepared() }
 }
 
+/// The advisory lock that a transaction has beside this lock on a relation if only its own server
+/// prepares it. `None` for other objects.
+#[must_use]
+pub fn unpinned_mark(tag: sys::LOCKTAG) -> Option<sys::LOCKTAG> {
+    const UNPINNED: u16 = 9803;
+    (u32::from(tag.locktag_type) == sys::LOCKTAG_RELATION).then_some(sys::LOCKTAG {
+        locktag_field4: UNPINNED,
+        locktag_type: sys::LOCKTAG_ADVISORY as u8,
+        locktag_lockmethodid: sys::USER_LOCKMETHOD as u8,
+        ..tag
+    })
+}
+
 /// Makes the checks with which PREPARE TRANSACTION could still fail after its turn has come.
 pub fn check() -> Result<()> {
     // SAFETY: in a transaction.

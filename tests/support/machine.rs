@@ -178,6 +178,10 @@ impl Server for Machine {
         rivals.map(|slot| self.transaction(slot as u32)).collect()
     }
 
+    fn has_unpinned_holder(&self, _remote_lock: Lock) -> bool {
+        false
+    }
+
     fn local_waits(&self) -> Vec<(u32, u64, u32)> {
         let since = |slot: usize| {
             self.locals.borrow()[slot]

@@ -16,7 +16,7 @@ use super::key::{Key, Lock, Mode, Owner};
 use super::lock_state::SharedLockState;
 use super::request::{Answer, WaitPolicy};
 use super::server::{Server, Transaction};
-use super::survey::{Edge, LockWait};
+use super::survey::{Edge, LockWait, PREPARED_SLOT};
 use crate::ids::{Gid, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -107,6 +107,10 @@ impl RemoteLocks {
         }
     }
 
+    fn is_held(&self, server: &impl Server, owner: Owner, lock: Lock) -> bool {
+        !self.weak_holders(server, owner, lock).is_empty() || server.has_unpinned_holder(lock)
+    }
+
     /// The sessions that keep a new request from its lock, whether that is weak or strong.
     pub fn rivals(&self, server: &impl Server, wait: LockWait, is_raised: bool) -> Vec<Owner> {
         if is_raised {
@@ -143,8 +147,7 @@ impl RemoteLocks {
             State::Raised(server.now())
         };
         let entry = Entry { wait, state };
-        if wait_policy == (WaitPolicy::Try {}) && !self.weak_holders(server, owner, lock).is_empty()
-        {
+        if wait_policy == (WaitPolicy::Try {}) && self.is_held(server, owner, lock) {
             server.lock_state().lower_remote_lock(lock, Gid::ZERO);
             return out.push(answer(&entry, Answer::Busy {}));
         }
@@ -167,7 +170,7 @@ impl RemoteLocks {
             return false;
         }
         self.hold(server, owner, lock);
-        let is_free = self.weak_holders(server, owner, lock).is_empty() && !has_resigned(server);
+        let is_free = !self.is_held(server, owner, lock) && !has_resigned(server);
         if !is_free {
             self.lower(server, lock.key, Gid::ZERO, |h| h == (owner, lock.mode));
         }
@@ -336,7 +339,9 @@ impl RemoteLocks {
                     server.lock_state().last_remote_lock(lock.key.id)
                 }
                 State::Raised(_) | State::Draining(_)
-                    if self.awaited(server, entry).is_empty() && !has_resigned(server) =>
+                    if self.awaited(server, entry).is_empty()
+                        && !server.has_unpinned_holder(lock)
+                        && !has_resigned(server) =>
                 {
                     last_gid
                 }
@@ -383,7 +388,13 @@ impl RemoteLocks {
                 State::Kept => {
                     out.extend(self.remote_locks_of(server, entry.wait, &ahead).map(edge))
                 }
-                _ => out.extend(self.awaited(server, entry).into_iter().map(weak).map(edge)),
+                _ => {
+                    let (slot, mut awaited) = (PREPARED_SLOT, self.awaited(server, entry));
+                    if server.has_unpinned_holder(entry.wait.lock) {
+                        awaited.push(Transaction { slot, id: 0 });
+                    }
+                    out.extend(awaited.into_iter().map(weak).map(edge));
+                }
             }
             entry.line_up(server, &mut ahead);
         }

@@ -48,6 +48,10 @@ pub trait Server {
     /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a remote
     /// strong lock.
     fn weak_holders(&self, remote_lock: Lock) -> Vec<Transaction>;
+    /// Whether a transaction that only this server prepares is in the way of a remote strong lock.
+    /// It has no pins by which other members could know that. True before its session ceases to be
+    /// among the [`Server::weak_holders`].
+    fn has_unpinned_holder(&self, remote_lock: Lock) -> bool;
     /// The weak locks that sessions have on users' relations in replicated databases, by slot.
     fn weak_locks(&self) -> Vec<(u32, Lock)>;
     /// Tells that a weak holder has been in the way for so long. Autovacuum may give way then.

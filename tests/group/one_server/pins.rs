@@ -499,3 +499,28 @@ fn a_commit_evaluates_no_index_of_a_table_that_it_has_only_locked() {
     assert_eq!(number(&mut second, "SELECT count(*) FROM other"), 2);
     group.assert_identical();
 }
+
+#[test]
+fn a_schema_change_waits_for_what_only_one_server_has_prepared() {
+    let init = "SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE u (id int4)";
+    let (group, [mut first, mut second, _]) = shop("pins-alone", ROOM, init);
+    let origin = "SELECT pg_replication_origin_create('o');
+        SELECT pg_replication_origin_session_setup('o')";
+    run(&mut second, origin);
+    let strong = "BEGIN; LOCK u IN SHARE MODE; PREPARE TRANSACTION 'a'";
+    fails(&mut second, strong, "0A000");
+    for (work, change) in [
+        ("INSERT INTO u VALUES (1)", "ALTER TABLE u ADD a int4"),
+        ("SELECT FROM u FOR SHARE", "ALTER TABLE u ADD b int4"),
+    ] {
+        prepare(&mut second, "a", work);
+        fails(&mut first, "BEGIN; LOCK u NOWAIT", "55P03");
+        run(&mut first, "ROLLBACK");
+        let waiter = Waiting::begin(&group, connect(&group, 1, "shop"), change);
+        run(&mut second, "COMMIT PREPARED 'a'");
+        waiter.ends_with("00000");
+    }
+    let rows = "SELECT count(*) FROM u WHERE a IS NULL AND b IS NULL";
+    assert_eq!(number(&mut second, rows), 1);
+    group.assert_identical();
+}
