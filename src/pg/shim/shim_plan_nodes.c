@@ -392,18 +392,6 @@ pgr_shim_runs_user_code(const PgrNode *node, bool *out, ErrorData **edata)
 	PGR_GUARD(edata, *out = runs_user_code(node));
 }
 
-/* Does an expression of ON CONFLICT DO UPDATE read this column of EXCLUDED? */
-static bool
-reads_excluded(Node *node, TargetEntry *column)
-{
-	if (node == NULL)
-		return false;
-	if (IsA(node, Var))
-		return ((Var *) node)->varno == INNER_VAR &&
-			(((Var *) node)->varattno == column->resno || type_is_rowtype(((Var *) node)->vartype));
-	return expression_tree_walker(node, reads_excluded, column);
-}
-
 /*
  * Describes a ModifyTable node.  Returns whether it may take its locks in more than
  * one request.
@@ -424,15 +412,14 @@ describe_modify_table(ModifyTableState *state, PgrNode *node)
 	node->takes_all = (node->deletes || state->operation == CMD_UPDATE) &&
 		state->ps.plan == state->ps.state->es_plannedstmt->planTree && !has_common_order(child) &&
 		!planstate_tree_walker(&state->ps, may_vary, NULL);
-	if (state->operation == CMD_INSERT)
+	/* An upsert may wait for a row, whose new version could then be above a value drawn ahead. */
+	if (state->operation == CMD_INSERT &&
+		(((ModifyTable *) state->ps.plan)->onConflictAction != ONCONFLICT_UPDATE || !has_many_rows(child)))
 		foreach_node(TargetEntry, entry, child->plan->targetlist)
 		{
 			Node	   *call = serial_call(entry);
 
-			/* A value that was drawn ahead may be older than the one that it would replace. */
-			if (call != NULL && node->nserials < lengthof(node->serials) &&
-				!(has_many_rows(child) &&
-				  reads_excluded((Node *) ((ModifyTable *) state->ps.plan)->onConflictSet, entry)))
+			if (call != NULL && node->nserials < lengthof(node->serials))
 				node->serials[node->nserials++] = (PgrSerial)
 				{
 					.column = entry->resno,
@@ -497,8 +484,9 @@ find_nodes(PlanState *state, Ancestors *above)
 	below.parent = state;
 	below.initplans = list_concat_copy(above->initplans, state->initPlan);
 
-	/* ModifyTable always runs to its end. */
-	if (IsA(state, ModifyTableState))
+	/* These read all of their input, however few of their own rows are read. */
+	if (IsA(state, ModifyTableState) || IsA(state, SortState) ||
+		(IsA(state, AggState) && ((Agg *) state->plan)->aggstrategy == AGG_PLAIN))
 	{
 		below.limit = NULL;
 		below.may_stop = false;

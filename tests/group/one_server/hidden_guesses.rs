@@ -25,7 +25,8 @@ fn beside<T>(group: &TestGroup, sql: &str, meanwhile: impl FnOnce() -> T) -> T {
 #[test]
 fn a_version_from_a_sequence_never_goes_back() {
     let init = format!(
-        "{STOP} CREATE TABLE doc (id int4 PRIMARY KEY, version bigserial); INSERT INTO doc VALUES (1), (2), (3);
+        "{STOP} CREATE TABLE doc (id int4 PRIMARY KEY, version bigserial, copy int8 GENERATED ALWAYS AS (version) STORED);
+        INSERT INTO doc VALUES (1), (2), (3);
         CREATE TRIGGER a BEFORE UPDATE ON doc FOR EACH ROW WHEN (NEW.id = 1) EXECUTE FUNCTION stop();
         CREATE FUNCTION bump() RETURNS trigger LANGUAGE plpgsql AS
             $$ BEGIN NEW.version := nextval('doc_version_seq'); RETURN NEW; END $$;
@@ -37,6 +38,9 @@ fn a_version_from_a_sequence_never_goes_back() {
         "version = DEFAULT",
         "version = excluded.version",
         "id = excluded.id",
+        "version = lastval()",
+        "version = excluded.copy",
+        "version = doc.version + 100 WHERE doc.version < excluded.version",
     ] {
         let upsert = format!(
             "INSERT INTO doc SELECT generate_series(1, 6) ON CONFLICT (id) DO UPDATE SET {change}"
