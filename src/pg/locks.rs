@@ -143,9 +143,13 @@ pub fn release_tag(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
 }
 
 /// Locks a relation until the transaction ends at all levels, or [`release_held`] is called.
-pub fn hold(relation: u32, mode: c_int) -> Result<()> {
+/// Returns false if a wait has taken so many seconds, or `lock_timeout`.
+pub fn hold(relation: u32, mode: c_int, seconds: u32) -> Result<bool> {
+    let milliseconds = (seconds * 1000).cast_signed();
     // SAFETY: in a transaction.
-    guard::call0(|e| unsafe { sys::pgr_shim_hold_relation(relation, mode, e) })
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_hold_relation(relation, mode, milliseconds, out, e)
+    })
 }
 
 /// Takes back [`hold`]. Returns false, and keeps the lock, while the process waits for that

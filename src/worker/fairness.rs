@@ -124,7 +124,10 @@ pub fn lock_outdated() -> Result<()> {
         // As for LOCK TABLE: a role that may only read a table can't keep its writers out.
         let may_lock = sys::ACL_UPDATE | sys::ACL_DELETE | sys::ACL_TRUNCATE | sys::ACL_MAINTAIN;
         if names::has_privilege(oid, may_lock)? {
-            locks::hold(oid, SHARE_ROW_EXCLUSIVE)?;
+            // The writer in its way may be the same client's.
+            if !locks::hold(oid, SHARE_ROW_EXCLUSIVE, patience)? {
+                return give_up();
+            }
             unasked::note(oid, patience)?;
         }
     }
@@ -134,7 +137,11 @@ pub fn lock_outdated() -> Result<()> {
 /// Gives up the locks of [`lock_outdated`] if the session has been idle or waiting for long. The
 /// session must have no open question to the lock manager.
 pub fn give_up_if_due() -> Result<()> {
-    if unasked::is_due() && unasked::release()? {
+    if unasked::is_due() { give_up() } else { Ok(()) }
+}
+
+fn give_up() -> Result<()> {
+    if unasked::release()? {
         // Others get some time. The next locks last longer, so a slow client gets through in the
         // end.
         OUTDATED.set(Outdated {

@@ -70,6 +70,7 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
         if !advisory.is_empty() {
             return Err(refused::prepare_alone("taken an advisory lock"));
         }
+        locks::unasked::release()?;
         return prepare::check_alone().map(|()| PrepareAction::Alone);
     }
     two_phase::check()?;
@@ -87,11 +88,13 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
         return Err(in_use());
     }
     let user = two_phase::user();
-    let listed = [prepare::list_locks()?, advisory, locks::turns::locks()].concat();
     // Its id must stay open after its turn.
     if group_xid::is_on() {
         group_xid::number()?;
     }
+    // Nothing would end them before the decision. Writers get their turn as late as possible.
+    locks::unasked::release()?;
+    let listed = [prepare::list_locks()?, advisory, locks::turns::locks()].concat();
     let owner = role_names::hold(user)?;
     owner
         .iter()

@@ -4,6 +4,7 @@
  */
 #include "shim.h"
 
+#include "access/xact.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "storage/lock.h"
@@ -261,10 +262,49 @@ for_transaction(void (*function) (Oid, LOCKMODE), Oid relation, LOCKMODE mode)
 	PG_END_TRY();
 }
 
-int
-pgr_shim_hold_relation(Oid relation, int mode, ErrorData **edata)
+/* The subtransaction cleans up after a wait that has timed out. */
+static bool
+hold(Oid relation, LOCKMODE mode, int milliseconds)
 {
-	PGR_GUARD(edata, for_transaction(LockRelationOid, relation, mode));
+	MemoryContext memory = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	int			timeout = LockTimeout;
+	bool		exit_on_error = ExitOnAnyError;
+	ErrorData  *volatile error = NULL;
+
+	BeginInternalSubTransaction(NULL);
+	LockTimeout = timeout > 0 ? Min(timeout, milliseconds) : milliseconds;
+	ExitOnAnyError = false;
+	PG_TRY();
+	{
+		for_transaction(LockRelationOid, relation, mode);
+		/* The timeout may have come with the lock. */
+		CHECK_FOR_INTERRUPTS();
+	}
+	PG_CATCH();
+	{
+		MemoryContextSwitchTo(memory);
+		error = CopyErrorData();
+		FlushErrorState();
+	}
+	PG_END_TRY();
+	LockTimeout = timeout;
+	ExitOnAnyError = exit_on_error;
+	if (error == NULL)
+		ReleaseCurrentSubTransaction();
+	else
+		RollbackAndReleaseCurrentSubTransaction();
+	MemoryContextSwitchTo(memory);
+	CurrentResourceOwner = owner;
+	if (error != NULL && error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
+		ReThrowError(error);
+	return CheckRelationOidLockedByMe(relation, mode, false);
+}
+
+int
+pgr_shim_hold_relation(Oid relation, int mode, int milliseconds, bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = hold(relation, mode, milliseconds));
 }
 
 static bool

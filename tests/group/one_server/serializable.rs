@@ -2,7 +2,8 @@
 
 use super::{TABLE, Waiting, code, fails, number, run, session, three, whole};
 use pgr_core::limits::LOSSES_BEFORE_LOCKS;
-use support::group_with_local_locks;
+use postgres::Client;
+use support::{TestGroup, group_with_local_locks};
 
 const LOG: &str = "CREATE TABLE log (v int8)";
 const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
@@ -104,12 +105,7 @@ fn a_holder_that_is_idle_or_waits_gives_up_the_locks_that_it_has_not_asked_for()
     let change = format!("{BEGIN}; {CHANGE}; COMMIT");
     // It is idle, or waits for a session of its own member, or for one of another.
     for rival in [None, Some(1), Some(3)] {
-        let mut reader = group.client(1);
-        for _ in 0..LOSSES_BEFORE_LOCKS {
-            run(&mut reader, COPY);
-            group.execute(2, &change);
-            fails(&mut reader, "COMMIT", "40001");
-        }
+        let mut reader = loser(&group);
         run(&mut reader, &format!("{COPY}; SAVEPOINT s"));
         let lock = "SELECT pg_advisory_xact_lock(1)";
         let holder = rival.map(|member| session(&group, member, &format!("BEGIN; {lock}")));
@@ -125,4 +121,45 @@ fn a_holder_that_is_idle_or_waits_gives_up_the_locks_that_it_has_not_asked_for()
             fails(&mut reader, &end, "40001");
         }
     }
+}
+
+/// A session of member 1 whose next transaction locks `t`.
+fn loser(group: &TestGroup) -> Client {
+    let mut reader = group.client(1);
+    for _ in 0..LOSSES_BEFORE_LOCKS {
+        run(&mut reader, COPY);
+        group.execute(2, &format!("{BEGIN}; {CHANGE}; COMMIT"));
+        fails(&mut reader, "COMMIT", "40001");
+    }
+    reader
+}
+
+#[test]
+fn a_session_does_not_wait_for_ever_for_a_lock_that_it_has_not_asked_for() {
+    let group = three("outdated-awaited", &format!("{TABLE} {LOG}"));
+    for (member, lock_timeout) in [(1, 0), (3, 0), (1, 10), (3, 10)] {
+        let mut reader = loser(&group);
+        let mut writer = session(&group, member, &format!("BEGIN; {CHANGE}"));
+        let settings = format!("SET statement_timeout = '60s'; SET lock_timeout = {lock_timeout}");
+        run(&mut reader, &settings);
+        run(&mut reader, COPY);
+        group.execute(2, "BEGIN; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; COMMIT");
+        run(&mut reader, "COMMIT");
+        run(&mut writer, "ROLLBACK");
+    }
+}
+
+#[test]
+fn a_prepared_transaction_keeps_no_lock_that_it_has_not_asked_for() {
+    let mut options = support::options(3);
+    options.configuration += "max_prepared_transactions = 2\n";
+    let group = support::group_with("outdated-prepared", options, &format!("{TABLE} {LOG}"));
+    let mut reader = loser(&group);
+    run(&mut reader, COPY);
+    let write = "BEGIN; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; COMMIT";
+    fails(&mut group.client(3), write, "55P03");
+    run(&mut reader, "PREPARE TRANSACTION 'x'");
+    (1..=3).for_each(|member| group.execute(member, write));
+    run(&mut reader, "COMMIT PREPARED 'x'");
+    group.assert_identical();
 }
