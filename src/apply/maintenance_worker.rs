@@ -11,6 +11,7 @@ use crate::process::databases;
 use crate::process::wait::Wait;
 use crate::utility::maintenance;
 use crate::worker::fresh;
+use crate::worker::locks::locker::LOCKER;
 use crate::worker::locks::{ask, session};
 use pgr_core::ids::Gid;
 use pgr_core::locks::job::{Failure, Job, VacuumOptions, Work};
@@ -67,7 +68,7 @@ pub fn main() -> Result<()> {
             tidy_up();
         }
         job_in_slot(|job_slot| job_slot.finish(failed));
-        ask::wake_manager();
+        LOCKER.wake_manager();
     }
     Ok(())
 }

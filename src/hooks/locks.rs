@@ -12,9 +12,9 @@ use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
 use crate::worker::ahead;
 use crate::worker::locks::rows::{self, Policy};
-use crate::worker::locks::session::Refusal;
-use crate::worker::locks::{catalog_rows, catalogs, loans, objects, refusals};
+use crate::worker::locks::{catalog_rows, catalogs, objects, refusals};
 use pgr_core::locks::lock_state::End;
+use pgr_core::session::locker::state::Refusal;
 use std::ffi::{c_char, c_int};
 
 /// The session has asked for a lock that the group may have to know of.
@@ -31,7 +31,7 @@ pub static mut pgr_counts_trips: bool = false;
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_request_done() {
-    boundary_nofail(loans::request_done);
+    boundary_nofail(crate::worker::locks::request_done);
 }
 
 #[unsafe(no_mangle)]

@@ -10,7 +10,8 @@ use crate::pg::{guess, snapshots, sys, transaction};
 use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
 use crate::worker::large;
-use crate::worker::locks::{self, session};
+use crate::worker::locks::locker::LOCKER;
+use crate::worker::locks::{self};
 use crate::worker::{self, fragments, fresh, victim};
 use pgr_core::session::phase::Phase;
 use std::cell::Cell;
@@ -116,7 +117,7 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
             return;
         }
         if channel::phase() == Phase::Multicast {
-            session::resign();
+            LOCKER.resign();
         }
         exports::end();
         fresh::end_invalidations();

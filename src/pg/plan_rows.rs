@@ -3,6 +3,7 @@
 use super::guard::{self, Result};
 use super::relation::{Handle, Tuple};
 use super::{list, sys};
+use pgr_core::session::locker::state::Asker;
 use smallvec::SmallVec;
 use std::ffi::{CString, c_int, c_void};
 use std::ptr::null_mut;
@@ -16,6 +17,12 @@ const TARGETS_MAX: usize = 8;
 pub struct Query(*mut sys::EState);
 
 impl Query {
+    /// Its name when it prefetches.
+    #[must_use]
+    pub fn asker(self) -> Asker {
+        Asker::Query(self.0.addr())
+    }
+
     /// Has a function called with the query when that is freed, also after an error.
     pub fn on_end(self, function: extern "C" fn(Query)) -> Result<()> {
         type Callback = unsafe extern "C" fn(*mut c_void);

@@ -30,14 +30,14 @@ use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, local, names, query, shmem, sys};
 use crate::process::{databases, left, membership};
-use crate::worker::locks::prefetch;
-use crate::worker::locks::session::Asker;
+use crate::worker::locks::locker::{LOCKER, run};
 use crate::worker::{consistency, fairness, reservation};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
 use nodes::{has_option, node, nodes};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::mode::Release;
+use pgr_core::session::locker::state::Asker;
 use pgr_core::shmem::part::Upkeep;
 use std::ffi::{CStr, c_char};
 use std::sync::atomic::{Ordering, fence};
@@ -112,7 +112,7 @@ unsafe extern "C" fn process_utility(
             reindex::end(by_itself, settles)
         }),
         After::Schema => boundary(|| {
-            prefetch::done(Asker::Schema);
+            run(LOCKER.done(Asker::Schema));
             libraries::check()?;
             if scope::has_query() {
                 captured_schema::query_ended()?;

@@ -22,7 +22,8 @@ use crate::process::wait::RequiredState;
 use crate::process::{channel, failover};
 use crate::worker::inquiry::Need;
 use crate::worker::large;
-use crate::worker::locks::{catalog_rows, maintenance_workers, session};
+use crate::worker::locks::locker::{LOCKER, run};
+use crate::worker::locks::{catalog_rows, maintenance_workers};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::job::{Job, VacuumOptions, Work};
 use std::cell::{Cell, RefCell};
@@ -61,7 +62,7 @@ pub(super) fn begin() -> Result<bool> {
     let has_group = is_default
         && RequiredState::Online.holds()
         && RequiredState::Granting.holds()
-        && session::await_fencing_token()?.is_some();
+        && run(LOCKER.await_fencing_token())?.is_some();
     REACH.set(match (has_group, guc::maintains_member_only()) {
         (true, false) => Reach::Group,
         (true, true) => Reach::InvalidIndexes,

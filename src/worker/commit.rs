@@ -1,7 +1,8 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
 use super::errors::{self, applied_already, busy, closed, serialization};
-use super::locks::{self as group_locks, refusals, session};
+use super::locks::locker::LOCKER;
+use super::locks::{self as group_locks, refusals};
 use super::outgoing::{self, count_sent, finish, has_group, has_timed_out, header};
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
@@ -58,7 +59,7 @@ pub fn pre_commit() -> Result<bool> {
         refusals::begin_end(End::Local);
         // The transaction has no changeset, but its client may have relied on rows that it has only
         // locked. So it must still have its locks.
-        session::check()?;
+        LOCKER.check()?;
         serializable::check_uncaptured()?;
         group_xid::commit_empty()?;
         if transaction::has_xid() {
@@ -324,7 +325,7 @@ fn wait_verdict(sent: &Sent) -> Result<Commit> {
         })
     });
     verdict.unwrap_or_else(|| {
-        session::resign();
+        LOCKER.resign();
         let _ = channel::request(ToCoordinator::Abandon {
             ticket: sent.ticket,
         });

@@ -5,7 +5,8 @@
 //! lose, both sides roll back. If the foreign server fails, both do, too. Otherwise the changeset
 //! follows, and can't lose any more.
 
-use super::locks::{self, ask, session};
+use super::locks::locker::LOCKER;
+use super::locks::{self, ask};
 use super::{detached, errors, fragments, fresh, group_xid, outgoing};
 use crate::capture::transaction::{self as captured, Extent};
 use crate::capture::{prepare, serializable, trigger};
@@ -54,7 +55,9 @@ pub fn hold() -> Result<()> {
     // Its id could still be ended after the foreign servers have committed.
     group_xid::need_changeset()?;
     if captured::extent() != Extent::Changes {
-        return session::check().and_then(|()| serializable::check_uncaptured());
+        return LOCKER
+            .check()
+            .and_then(|()| serializable::check_uncaptured());
     }
     if !outgoing::has_group()? {
         set_phase(Phase::Open);

@@ -1,7 +1,8 @@
 //! nextval and setval in a session, and sequences that its transaction restarts.
 
 use super::detached::{self, Sent};
-use super::locks::{ask, loans, prefetch, session};
+use super::locks::locker::{LOCKER, run};
+use super::locks::session;
 use super::{barrier, consistency, errors, fresh, outcome, outgoing, trips};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::pg::group_locks::with_table;
@@ -18,14 +19,12 @@ use pgr_core::changeset::entry::SequenceChange;
 use pgr_core::changeset::header::FLAG_AWAITED;
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::ids::{Gid, Oid};
-use pgr_core::limits::READ_LEASE;
 use pgr_core::locks::key::Space;
-use pgr_core::locks::request::{Answer, Question};
 use pgr_core::locks::stock::FOR_HOME;
 use pgr_core::sequence::{Rule, State, advance};
 use pgr_core::session::demand::Demand;
+use pgr_core::session::locker::Drawn;
 use pgr_core::session::phase::Phase;
-use pgr_core::shmem::clock::since_boot;
 use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::ranges::{Answer as Granted, Ranges, name};
 use pgr_core::shmem::trips::Purpose;
@@ -40,7 +39,7 @@ const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_SEQUENCE;
 const DEMANDS_KEPT: usize = 16;
 /// Least number of values in a request, unless `replication_sequence_range` is set.
 const RANGE: u32 = 32;
-/// Least number of values in a request of a session that asks for loans (`locks/loans.rs`). Such a
+/// Least number of values in a request of a session that asks for loans (`LoanPolicy`). Such a
 /// session is going to take many values, and each request ends its loans.
 const LOAN_RANGE: u32 = 2048;
 /// A request that refills the home's stock asks for enough values for this many statements like the
@@ -73,7 +72,7 @@ pub fn nextval(rel: Handle) -> Result<i64> {
     if sequence::is_new(rel) {
         return take_here(rel);
     }
-    if let Some(value) = prefetch::next_value(Space(oid, membership::number())) {
+    if let Some(value) = LOCKER.take_prefetched_value(Space(oid, membership::number())) {
         taken(oid);
         return Ok(value);
     }
@@ -148,54 +147,23 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
     }
     channel::attach(false);
     let (space, mut after, mut was_ended) = (Space(oid, membership::number()), Gid::ZERO, false);
-    while let Some(fencing_token) = session::await_fencing_token()? {
-        let is_confirmed = shmem::lock_state().is_confirmed(since_boot(), READ_LEASE);
-        let (own, last_set, is_slow) = with_table(|table| {
-            let own = is_confirmed
-                .then(|| table.next_value(space))
-                .flatten()
-                .inspect(|_| loans::count_use(table, space, true));
-            let is_slow = own.is_none() && table.is_slow(space);
-            (own, table.stocks.last_set(), is_slow)
-        });
-        let answer = match own {
-            Some(value) => Answer::Value { value },
-            None => {
-                if is_slow && loans::is_on() && is_far_from_end(rel, rule)? {
-                    loans::before_question(space, true);
-                }
-                let (after, fetches) = (after.max(last_set), is_slow && loans::fetches());
-                ask::ask_for_value(
-                    Question::Next {
-                        space,
-                        after,
-                        fetches,
-                    },
-                    fencing_token,
-                )?
-            }
-        };
-        match answer {
-            Answer::Value { value } => {
+    loop {
+        match run(LOCKER.draw(space, after, || is_far_from_end(rel, rule)))? {
+            Drawn::Value(value) => {
                 taken(oid);
                 return Ok(Some(value));
             }
             // The sequence was exhausted before the last refill, and the home has applied that
             // refill. So no request is left that could still bring it values.
-            Answer::Busy {} if was_ended => return Err(ended(rel, rule)),
-            Answer::Busy {} => {
+            Drawn::Empty if was_ended => return Err(ended(rel, rule)),
+            Drawn::Empty => {
                 was_ended = advance(sequence::read(rel)?.state(), rule, 1).is_none();
                 let gid = restock(oid, 1, is_far_from_end(rel, rule)?)?;
                 was_ended &= gid.is_some();
                 after = gid.unwrap_or(after);
             }
-            _ => {}
+            Drawn::NoHome => return Ok(None),
         }
-    }
-    if shmem::lock_state().is_on() {
-        Err(errors::unavailable())
-    } else {
-        Ok(None)
     }
 }
 
@@ -211,27 +179,15 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
     }
     let oid = relation::oid(rel);
     let ((rule, _), space) = (sequence::rule(oid)?, Space(oid, membership::number()));
-    // A trigger may alter a sequence whose next values its statement has drawn.
-    if prefetch::has_value(space) {
-        prefetch::give_back();
-    }
-    while let Some(fencing_token) = session::await_fencing_token()? {
-        session::check()?;
-        match ask::ask_for_value(Question::Peek { space, last }, fencing_token)? {
-            Answer::Value { value } => {
-                let before = value
-                    .checked_sub(rule.increment)
-                    .filter(|before| (rule.min..=rule.max).contains(before));
-                return Ok(Some(State {
-                    last: before.unwrap_or(value),
-                    called: before.is_some(),
-                }));
-            }
-            Answer::Busy {} => break,
-            _ => {}
+    Ok(run(LOCKER.peek(space, last))?.map(|value| {
+        let before = value
+            .checked_sub(rule.increment)
+            .filter(|before| (rule.min..=rule.max).contains(before));
+        State {
+            last: before.unwrap_or(value),
+            called: before.is_some(),
         }
-    }
-    Ok(None)
+    }))
 }
 
 /// The state that SQL shows of a sequence: that after the last value which any session has got.
@@ -282,7 +238,7 @@ fn ask_position(rel: Handle) -> Result<State> {
 /// Refills the stock of the sequence's home, for statements that take `count` values each. Returns
 /// the GID of the request once it is visible here, or `None` if the member has restarted.
 pub fn restock(oid: u32, count: u32, is_far_from_end: bool) -> Result<Option<Gid>> {
-    let range = if is_far_from_end && loans::is_borrowing() {
+    let range = if is_far_from_end && LOCKER.is_borrowing() {
         LOAN_RANGE
     } else {
         RANGE
@@ -338,7 +294,7 @@ pub fn setval(rel: Handle, to: State) -> Result<()> {
     if sequence::is_new(rel) {
         return set_here(rel, to);
     }
-    prefetch::drop_values(Space(relation::oid(rel), membership::number()));
+    LOCKER.drop_values(Space(relation::oid(rel), membership::number()));
     if without_group(|| set_here(rel, to))?.is_some() {
         return Ok(());
     }

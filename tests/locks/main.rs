@@ -2,6 +2,7 @@
 
 mod audit;
 mod loans;
+mod refusals;
 
 use pgr_core::ids::{Gid, Incarnation, MemberId};
 use pgr_core::limits::LOCKS_IN_SLICE;

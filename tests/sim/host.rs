@@ -2,6 +2,7 @@
 //! keeps the contract of the real one (`src/core/replica/README.md`).
 
 use crate::check;
+use crate::lockers::process::Reply;
 use crate::lockers::{FIRST_WORKER, loans};
 use crate::model::GROUP;
 use crate::scenario::Plant;
@@ -151,11 +152,14 @@ impl Server {
                 self.tell_coordinator(ctx, 999, Event::LogRead { seq, payload });
             }
             Effect::Answer(ticket, answer) => {
-                running.lockers.sessions[ticket.slot as usize].answer =
-                    Some((ticket.number, answer));
+                ctx.trace(|| format!("{me} locker {ticket:?} gets {answer:?}"));
+                let session = &running.lockers.sessions[ticket.slot as usize];
+                session.receive(ticket.number, Reply::Answer(answer));
             }
             Effect::Grant(ticket, grant) => {
-                running.lockers.sessions[ticket.slot as usize].grant = Some((ticket.number, grant));
+                ctx.trace(|| format!("{me} locker {ticket:?} gets {grant:?}"));
+                let session = &running.lockers.sessions[ticket.slot as usize];
+                session.receive(ticket.number, Reply::Grant(grant));
             }
             Effect::StartMaintenanceWorker(job_slot) => {
                 running.lockers.maintenance_workers.start(job_slot)
@@ -169,7 +173,7 @@ impl Server {
             Effect::Log(Severity::Warning, _) => {
                 assert!(running.supervision.connected.is_empty(), "{me} was reached");
             }
-            Effect::Lagging(_) => ctx.check.locks.count("lagging"),
+            Effect::Lagging(lags) => ctx.check.locks.lags(self.site, lags, ctx.clock.get()),
             Effect::Verdict {
                 worker,
                 ticket,

@@ -3,7 +3,8 @@
 use crate::database::Owner;
 use crate::lockers::FIRST_WORKER;
 use crate::lockers::changeset::Changeset;
-use crate::lockers::session::{self, Message, SEQUENCE, Session};
+use crate::lockers::process::Message;
+use crate::lockers::session::{self, SEQUENCE, Session};
 use crate::model::{self, Outgoing};
 use crate::scenario::Plant;
 use crate::server::{Running, Server};
@@ -32,6 +33,8 @@ impl Server {
         slot: usize,
         act: impl FnOnce(&mut Session, &mut session::Context<'_>),
     ) -> Option<Lock> {
+        use GroupState::{Joining, Online, Recovering};
+        let is_granting = matches!(self.state(), Online | Recovering | Joining);
         let running = self.running.as_mut()?;
         let mut context = session::Context {
             now: ctx.clock.get(),
@@ -39,13 +42,17 @@ impl Server {
             machine: &running.machine,
             habits: ctx.scenario.locking.as_ref()?,
             plant: ctx.scenario.plant,
+            is_granting,
+            oldest_release: self.oldest_release,
             rng: &mut ctx.rng,
             check: &mut ctx.check.locks,
             told: Vec::new(),
             taken: None,
             commits: None,
         };
-        act(&mut running.lockers.sessions[slot], &mut context);
+        let session = &mut running.lockers.sessions[slot];
+        act(session, &mut context);
+        session.post(&mut context);
         let session::Context {
             told,
             taken,
@@ -59,9 +66,11 @@ impl Server {
         for message in told {
             match message {
                 Message::Question(ticket, question) => {
+                    ctx.trace(|| format!("{} locker {ticket:?} asks {question:?}", self.me()));
                     self.step(ctx, replica::Event::Question(ticket, question))
                 }
                 Message::Ahead(ticket, request, fetches) => {
+                    ctx.trace(|| format!("{} locker {ticket:?} asks {request:?}", self.me()));
                     self.step(ctx, replica::Event::Ahead(ticket, request, fetches));
                 }
                 Message::Multicast(ticket, changeset) => {
@@ -175,7 +184,7 @@ impl Running {
                 return session.verdict = Some(Some(gid));
             }
             Outcome::Unknown => {
-                self.machine.lock_state.resign(session.fencing_token);
+                session.resign();
                 "unknown"
             }
             Outcome::Fenced => "fenced",
@@ -272,9 +281,10 @@ impl World {
                 };
                 assert!(
                     !counts,
-                    "members {} and {} both hold {kind}: {lock:?}",
+                    "members {} and {} both hold {kind}: {lock:?}; the other has {:?} in {session:?}",
                     server.me(),
-                    other.me()
+                    other.me(),
+                    machine.locals.borrow()[rival].held
                 );
             }
         }

@@ -214,10 +214,10 @@ impl Server {
         self.running = Some(Running {
             node,
             replica: Replica::new(core, machine.clone(), self.address(), saved),
+            lockers: Lockers::new(&machine, ctx.scenario.plant),
             machine,
             writer,
             supervision: Supervision::default(),
-            lockers: Lockers::new(),
             is_stopping: false,
             steps: VecDeque::new(),
             readers: BTreeMap::new(),

@@ -94,7 +94,7 @@ pub const fn object(catalog: u32, oid: u32) -> u64 {
 }
 
 /// OIDs of `pg_class` and `pg_database`.
-pub(super) const RELATIONS: u32 = 1259;
+pub(crate) const RELATIONS: u32 = 1259;
 const DATABASES: u32 = 1262;
 
 /// The object that every commit locks in a weak mode. A commit with keys of whole relations locks

@@ -337,6 +337,8 @@ pub struct BackendLockState {
     is_waiting: AtomicBool,
     /// The session's PID while it asks for a lock that it will give up without an error; else 0.
     yielding_pid: AtomicU32,
+    /// Whether the transaction that is ending releases advisory locks.
+    ends_advisory: AtomicBool,
     /// A [`Progress`].
     progress: AtomicU32,
 }
@@ -437,7 +439,8 @@ impl BackendLockState {
 
     /// Says that the transaction waits for no session any more, and is going to release its locks.
     /// This must come before anything that reveals its end.
-    pub fn begin_end(&self, end: End) {
+    pub fn begin_end(&self, end: End, ends_advisory: bool) {
+        self.ends_advisory.store(ends_advisory, SeqCst);
         let count = self.progress.load(Relaxed) & !Progress::END;
         self.progress.store(count | end as u32, SeqCst);
     }
@@ -456,6 +459,13 @@ impl BackendLockState {
     #[must_use]
     pub fn progress(&self) -> Progress {
         Progress(self.progress.load(SeqCst))
+    }
+
+    /// The session's current transaction, unless its end would not release such a lock.
+    #[must_use]
+    pub fn progress_for(&self, is_advisory: bool) -> Option<Progress> {
+        // If the flag is that of a later transaction, this one has finished.
+        Some(self.progress()).filter(|_| !is_advisory || self.ends_advisory.load(SeqCst))
     }
 
     /// Whether a transaction was ending, and has not finished yet.

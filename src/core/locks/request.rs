@@ -110,12 +110,15 @@ pub struct Doubt {
     /// Whether a holder is awaited whose changeset is under way. Otherwise it runs until `seen`
     /// includes it, as it does for the session's snapshots.
     pub awaits_commits: bool,
+    /// Whether the lock is an advisory one, which may outlast the transaction of its holder.
+    pub is_advisory: bool,
 }
 
 fields!(Doubt {
     since,
     seen,
-    awaits_commits
+    awaits_commits,
+    is_advisory
 });
 
 /// A question of a session. It has one at a time, and a new one withdraws the last.

@@ -10,11 +10,13 @@ use crate::pg::names::{self, Name};
 use crate::pg::schema::Object;
 use crate::pg::{catalog, guess, relation, sys};
 use crate::process::membership;
-use crate::worker::locks::session::Asker;
-use crate::worker::locks::{objects, prefetch, rows};
+use crate::worker::locks::locker::{LOCKER, run};
+use crate::worker::locks::rows;
 use pgr_core::bounds;
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::key::{Lock, Mode, Space, object};
+use pgr_core::session::locker::has_remote_locks;
+use pgr_core::session::locker::state::Asker;
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char};
 
@@ -30,7 +32,7 @@ const SERIAL_TYPES: [&CStr; 6] = [
 
 /// `tables` are the existing ones that the statement locks, and whose owner the user is.
 pub(super) fn ask(statement: *mut sys::Node, tables: &[u32]) -> Result<()> {
-    if !prefetch::is_on() || !rows::waits() {
+    if !LOCKER.prefetches() || !rows::waits() {
         return Ok(());
     }
     // SAFETY: a node begins with its tag.
@@ -58,7 +60,7 @@ pub(super) fn ask(statement: *mut sys::Node, tables: &[u32]) -> Result<()> {
         }
         Ok(guess.0)
     })?;
-    prefetch::ask_for_locks(Asker::Schema, &locks.unwrap_or_default()).map(drop)
+    run(LOCKER.prefetch_locks(Asker::Schema, &locks.unwrap_or_default())).map(drop)
 }
 
 /// Text of a statement.
@@ -132,8 +134,10 @@ impl Guess {
         let space = Space::OBJECTS.of(membership::number());
         let lock = Lock::new(space, object(target.class, target.oid), mode);
         self.0.push(lock);
-        self.0
-            .extend(objects::has_remote_locks(lock).then(|| lock.as_remote_lock()));
+        self.0.extend(
+            has_remote_locks(lock, crate::pg::shmem::lock_state().mode())
+                .then(|| lock.as_remote_lock()),
+        );
     }
 
     /// Adds the row of an object in its catalog.

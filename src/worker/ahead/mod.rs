@@ -14,9 +14,8 @@ mod node;
 mod values;
 mod window;
 
+use super::locks::locker::{LOCKER, run};
 use super::locks::rows::{self, Policy};
-use super::locks::session::{self, Asker};
-use super::locks::{loans, prefetch};
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Locks, Use};
 use crate::pg::group_locks::HeapRow;
@@ -95,7 +94,7 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
     extern "C" fn ended(query: Query) {
         remove(query);
     }
-    if !shmem::lock_state().serves_all() && rows::waits() && prefetch::is_on() {
+    if !shmem::lock_state().serves_all() && rows::waits() && LOCKER.prefetches() {
         query.on_end(ended)?;
         let statement = Statement {
             query,
@@ -142,7 +141,7 @@ pub fn query_done(query: Query) -> Result<()> {
     {
         nodes.iter_mut().flatten().try_for_each(NodeGuess::end)?;
     }
-    prefetch::done(Asker::Query(query));
+    run(LOCKER.done(query.asker()));
     Ok(())
 }
 
@@ -158,7 +157,7 @@ pub fn subtransaction_aborted(ended: u32) {
 
 /// Whether a guess would only cost time, as for each statement of a batch or a loop.
 fn is_one_borrowed_row(plan: Plan) -> bool {
-    let is_borrowed = |table| loans::has(Space(table, membership::number()));
+    let is_borrowed = |table| LOCKER.has_loan(Space(table, membership::number()));
     plan.table_of_one_row().is_some_and(is_borrowed)
 }
 
@@ -224,8 +223,8 @@ fn before_row(
         let mut missing = locks(&relation)?;
         for node in nodes.iter_mut().filter(|node| may_use(node)) {
             let waits = matches!(intent, Intent::Change | Intent::Lock);
-            if !(waits && node.guesses_under_loan() && prefetch::is_any_borrowed(&missing)) {
-                prefetch::keep_missing(&mut missing);
+            if !(waits && node.guesses_under_loan() && LOCKER.is_any_borrowed(&missing)) {
+                LOCKER.keep_missing(&mut missing);
             }
             let is_skipped =
                 |node: &NodeGuess| intent == Intent::LockOrSkip && node.is_busy(&missing);
@@ -279,7 +278,7 @@ pub fn before_nextval(rel: Handle) -> Result<()> {
         return Ok(());
     }
     let oid = relation::oid(rel);
-    prefetch::forget_if_set(values::space(oid));
+    LOCKER.give_back_if_set(values::space(oid));
     let Some(shared) = may_draw(oid) else {
         return Ok(());
     };
@@ -300,8 +299,8 @@ fn may_draw(oid: u32) -> Option<BTreeSet<u32>> {
         let is_new = outer.fold(false, |new, s| s.shared.borrow_mut().insert(oid) | new);
         (is_new, own.map(|own| own.shared.borrow().clone()))
     });
-    if is_new && prefetch::has_value(values::space(oid)) {
-        prefetch::give_back();
+    if is_new && LOCKER.has_prefetched_value(values::space(oid)) {
+        LOCKER.give_back();
     }
     shared.filter(|shared| !shared.contains(&oid))
 }
@@ -310,9 +309,9 @@ fn may_draw(oid: u32) -> Option<BTreeSet<u32>> {
 fn draw_for_copy(oid: u32) -> Result<()> {
     let space = values::space(oid);
     if with_copy(|_, _| ()).is_none()
-        || prefetch::has_value(space)
-        || !session::is_away(space)
-        || loans::has_value(space)
+        || LOCKER.has_prefetched_value(space)
+        || !LOCKER.is_away(space)
+        || LOCKER.has_borrowed_value(space)
     {
         return Ok(());
     }
@@ -324,12 +323,7 @@ fn draw_for_copy(oid: u32) -> Result<()> {
     });
     if let Some((query, count)) = next {
         let wanted = [(oid, None)];
-        values::ask(
-            Asker::Query(query),
-            Ahead::default(),
-            &wanted,
-            count as usize,
-        )?;
+        values::ask(query.asker(), Ahead::default(), &wanted, count as usize)?;
     }
     Ok(())
 }
@@ -348,5 +342,5 @@ pub fn before_copied_rows(rel: Handle, mut new: impl Iterator<Item = Tuple>) -> 
         forecast.finish()
     })?;
     let locks = foreseen.map_or_else(Vec::new, |f| [f.locks, f.later].concat());
-    prefetch::ask_for_locks(Asker::Query(query), &locks).map(drop)
+    run(LOCKER.prefetch_locks(query.asker(), &locks)).map(drop)
 }

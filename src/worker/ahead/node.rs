@@ -8,12 +8,12 @@ use crate::pg::guard::Result;
 use crate::pg::plan_rows::{Calls, Node, Plan, Rows, Serial};
 use crate::pg::{guess, shmem};
 use crate::process::membership;
-use crate::worker::locks::session::{self, Asker};
-use crate::worker::locks::{loans, prefetch, rows};
+use crate::worker::locks::locker::{LOCKER, run};
 use crate::worker::{brief, sequence};
 use pgr_core::bounds;
 use pgr_core::locks::ahead::{Ahead, Choice, SerialKey};
 use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::session::locker::state::Asker;
 use std::collections::BTreeSet;
 
 /// After a lock that was not free, requests get smaller, but are still for at least this many rows.
@@ -74,9 +74,9 @@ impl NodeGuess {
             tables: node.tables().collect(),
             stage: Stage::Waiting(0),
             reported: 0,
-            held_before: rows::count(),
+            held_before: LOCKER.row_count(),
             taken: vec![0; node.serials().len()],
-            generation: prefetch::generation(),
+            generation: LOCKER.generation(),
             is_answered: false,
             refused: None,
             busy: BTreeSet::new(),
@@ -106,7 +106,7 @@ impl NodeGuess {
     }
 
     fn takes_all(&self) -> bool {
-        self.node.takes_all && rows::count() == self.held_before
+        self.node.takes_all && LOCKER.row_count() == self.held_before
     }
 
     /// Called before the heap works on a row, with those of its locks that would cost a round trip.
@@ -165,7 +165,7 @@ impl NodeGuess {
                 Mode::Write if !self.node.deletes => Mode::NoKeyWrite,
                 mode => mode,
             };
-            rows::await_turn(Lock { mode, ..busy }, self.asker())?;
+            run(LOCKER.await_turn(Lock { mode, ..busy }, self.asker()))?;
             self.attempt(|window| window.foresee(bounds::PREFETCH_MAX.get()))?;
             self.ask(&[], true)?;
         }
@@ -188,7 +188,11 @@ impl NodeGuess {
             Stage::Over => false,
         };
         let space = values::space(sequence);
-        if !is_due || prefetch::has_value(space) || loans::has_value(space) || self.is_at_home() {
+        if !is_due
+            || LOCKER.has_prefetched_value(space)
+            || LOCKER.has_borrowed_value(space)
+            || self.is_at_home()
+        {
             return Ok(());
         }
         let count = self.resized(row);
@@ -213,22 +217,21 @@ impl NodeGuess {
     }
 
     fn has_given_back(&self) -> bool {
-        self.generation != prefetch::generation()
+        self.generation != LOCKER.generation()
     }
 
     /// Whether the rows are unlikely to need anything of another member.
     fn is_at_home(&self) -> bool {
         let sequences = self.node.serials().iter().map(|serial| serial.sequence);
         let mut all = self.tables.iter().copied().chain(sequences);
-        !self.node.has_triggers
-            && !all.any(|oid| session::is_away(Space(oid, membership::number())))
+        !self.node.has_triggers && !all.any(|oid| LOCKER.is_away(Space(oid, membership::number())))
     }
 
     /// Whether another request may save round trips, now that the executor is at about this row.
     /// Foreign keys may need locks of another member even if the row itself needs none. But a
     /// session that has borrowed the row's table gets a loan of the parents, too.
     fn is_due(&self, missing: &[Lock], row: usize) -> bool {
-        let is_borrowed = |table: &u32| loans::has(Space(*table, membership::number()));
+        let is_borrowed = |table: &u32| LOCKER.has_loan(Space(*table, membership::number()));
         let needs_any =
             !missing.is_empty() || self.node.has_triggers && !self.tables.iter().any(is_borrowed);
         match &self.stage {
@@ -321,7 +324,7 @@ impl NodeGuess {
     }
 
     fn asker(&self) -> Asker {
-        Asker::Query(self.plan.query())
+        self.plan.query().asker()
     }
 
     fn foreseen(&self) -> &forecast::Foreseen {
@@ -340,17 +343,16 @@ impl NodeGuess {
             locks: [&unforeseen[..], &foreseen.locks, &foreseen.later].concat(),
             ..Ahead::default()
         };
-        let ask = if takes_all {
-            prefetch::ask_for_all
-        } else {
-            prefetch::ask
+        let grant = match takes_all {
+            true => run(LOCKER.prefetch_all(self.asker(), request))?,
+            false => run(LOCKER.prefetch(self.asker(), request))?,
         };
-        let is_answered = ask(self.asker(), request)?.is_some();
+        let is_answered = grant.is_some();
         self.note_answer(is_answered);
         // If a lock that the executor needs now was not granted, the executor must go on to wait
         // for it. Remember the lock, so that it is not prefetched again.
         let mut missing = Locks::from_slice(missing);
-        prefetch::keep_missing(&mut missing);
+        LOCKER.keep_missing(&mut missing);
         self.refused = missing.first().copied().or(self.refused);
         Ok(())
     }
@@ -366,9 +368,9 @@ impl NodeGuess {
         let is_answered = values::ask(asker, request, sequences, count)?.is_some();
         // Some keys can be computed and locked only now that the values are known: those of several
         // columns, and those whose table has another home than the sequence.
-        if is_answered && !prefetch::missing(before.into_iter()).contains(&true) {
+        if is_answered && !LOCKER.missing(before.into_iter()).contains(&true) {
             self.attempt(|window| window.foresee(count))?;
-            prefetch::ask_for_locks(asker, &self.foreseen().locks)?;
+            run(LOCKER.prefetch_locks(asker, &self.foreseen().locks))?;
         }
         self.note_answer(is_answered);
         Ok(())
@@ -378,14 +380,14 @@ impl NodeGuess {
     /// lock that is not free, and more such locks are likely to follow.
     fn note_answer(&mut self, is_answered: bool) {
         let foreseen = self.foreseen();
-        let missing = prefetch::missing(foreseen.locks.iter().copied());
+        let missing = LOCKER.missing(foreseen.locks.iter().copied());
         let refused = missing.iter().position(|is_missing| *is_missing);
         let covered = refused.map_or(foreseen.rows(), |lock| foreseen.row_at(lock) + 1);
         self.refused = refused.map(|lock| foreseen.locks[lock]);
         if is_answered {
             self.window = (2 * covered).clamp(WINDOW_MIN, bounds::PREFETCH_MAX.get());
         }
-        (self.is_answered, self.generation) = (is_answered, prefetch::generation());
+        (self.is_answered, self.generation) = (is_answered, LOCKER.generation());
     }
 
     /// Asks for the first free candidates of SKIP LOCKED. As on one server, the executor also locks
@@ -401,7 +403,7 @@ impl NodeGuess {
         // such a row when it has taken only some of them.
         locks.retain(|lock| foreseen.has_one_lock_a_row() && !self.busy.contains(lock));
         let (mut left, mut limit) = (self.needed(), 0);
-        for (lock, is_missing) in locks.iter().zip(prefetch::missing(locks.iter().copied())) {
+        for (lock, is_missing) in locks.iter().zip(LOCKER.missing(locks.iter().copied())) {
             if left == 0 {
                 break;
             }
@@ -416,8 +418,8 @@ impl NodeGuess {
             }),
             draws: Vec::new(),
         };
-        let grant = prefetch::ask(self.asker(), request)?;
-        (self.is_answered, self.generation) = (grant.is_some(), prefetch::generation());
+        let grant = run(LOCKER.prefetch(self.asker(), request))?;
+        (self.is_answered, self.generation) = (grant.is_some(), LOCKER.generation());
         self.busy.extend(grant.into_iter().flat_map(|g| g.busy));
         self.spare = bounds::PREFETCH_MAX.cap(self.spare * SPARE_GROWTH);
         Ok(())

@@ -4,12 +4,12 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
 use crate::pg::{locks, sys};
 use crate::process::membership;
-use crate::worker::locks::session::Asker;
-use crate::worker::locks::{loans, prefetch};
+use crate::worker::locks::locker::{LOCKER, run};
 use crate::worker::sequence;
 use pgr_core::ids::Gid;
 use pgr_core::locks::ahead::{Ahead, Draw, Grant, SerialKey};
 use pgr_core::locks::key::Space;
+use pgr_core::session::locker::state::Asker;
 
 pub(super) fn space(sequence: u32) -> Space {
     Space(sequence, membership::number())
@@ -38,20 +38,20 @@ pub(super) fn ask(
     let draws = |after: Gid| {
         let draw = |&(oid, key): &(u32, Option<SerialKey>)| Draw {
             sequence: space(oid),
-            count: count.saturating_sub(prefetch::values(space(oid)).len()) as u32,
+            count: count.saturating_sub(LOCKER.prefetched_values(space(oid)).len()) as u32,
             after,
             key,
         };
         let all = sequences.iter().map(draw);
-        all.filter(|draw| draw.count > 0 && !loans::has_value(draw.sequence))
+        all.filter(|draw| draw.count > 0 && !LOCKER.has_borrowed_value(draw.sequence))
             .collect::<Vec<_>>()
     };
     if sequences.is_empty() {
-        return prefetch::ask(asker, request);
+        return run(LOCKER.prefetch(asker, request));
     }
     let mut after = with_table(|table| table.stocks.last_set());
     request.draws = draws(after);
-    let Some(grant) = prefetch::ask(asker, request)? else {
+    let Some(grant) = run(LOCKER.prefetch(asker, request))? else {
         return Ok(None);
     };
     let is_answered = |draw: &Draw| grant.values.iter().any(|v| v.sequence == draw.sequence);
@@ -62,6 +62,6 @@ pub(super) fn ask(
         draws: draws(after),
         ..Ahead::default()
     };
-    prefetch::ask(asker, again)?;
+    run(LOCKER.prefetch(asker, again))?;
     Ok(Some(grant))
 }

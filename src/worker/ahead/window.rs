@@ -10,7 +10,7 @@ use super::values;
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{self, Query, Rows, Serial};
 use crate::pg::relation::Tuple;
-use crate::worker::locks::prefetch;
+use crate::worker::locks::locker::LOCKER;
 use pgr_core::locks::key::Lock;
 use std::collections::VecDeque;
 
@@ -118,7 +118,7 @@ impl Window {
     }
 
     fn forecast(&self, count: usize, mut forecast: Forecast) -> Result<Foreseen> {
-        let known = |serial: &Serial| prefetch::values(values::space(serial.sequence));
+        let known = |serial: &Serial| LOCKER.prefetched_values(values::space(serial.sequence));
         let columns: Vec<Vec<i64>> = self.open.iter().map(known).collect();
         for (nth, row) in self.waiting.iter().take(count).enumerate() {
             let values: Vec<i64> = columns.iter().map_while(|c| c.get(nth).copied()).collect();

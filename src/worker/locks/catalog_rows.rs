@@ -1,7 +1,8 @@
 //! Locks of the rows of catalogs, for statements that change them and queries that lock them.
 
-use super::rows::{Policy, acquire, count, refuse, release, waits};
-use super::{ask, objects};
+use super::locker::{self, LOCKER};
+use super::objects;
+use super::rows::{Policy, acquire, refuse, waits};
 use crate::capture::catalog_locks;
 use crate::capture::relation::is_catalog;
 use crate::capture::row_locks::{self, Use};
@@ -159,7 +160,10 @@ fn lock_parts_of(catalog: u32, table: u32, mode: LockMode, waits: bool) -> Resul
         sys::StatisticRelationId => sys::ShareUpdateExclusiveLock,
         _ => sys::RowExclusiveLock,
     } as i32;
-    let (whole, kept) = (locks::relation_tag(backend::database(), table), count());
+    let (whole, kept) = (
+        locks::relation_tag(backend::database(), table),
+        LOCKER.row_count(),
+    );
     while locks::take_tag(&local, local_mode, waits)? {
         if acquire(&[parts], objects::wait_policy(waits), true)?.is_some()
             && locks::take_if_free(table, table_mode)?
@@ -170,8 +174,8 @@ fn lock_parts_of(catalog: u32, table: u32, mode: LockMode, waits: bool) -> Resul
             }
             return Ok(true);
         }
-        release(kept);
-        ask::flush();
+        LOCKER.release_rows(kept);
+        locker::flush();
         locks::release_tag(&local, local_mode)?;
         if !waits {
             break;

@@ -9,7 +9,7 @@
 //! lock on a catalog for any other reason, as for REINDEX, helpers pass none of its locks any more,
 //! and it waits for those that have.
 
-use super::ask;
+use super::locker::{LOCKER, run};
 use super::objects::{self, can_ask};
 use super::session::with;
 use crate::pg::group_locks::{self, is_held};
@@ -48,7 +48,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, waits: bool) -> Result<bool>
     let yields = asks && may_wait();
     let pass = |weak| {
         let lock = Lock { mode: weak, ..lock }.as_remote_lock();
-        objects::pass(lock, wait_policy, false, || is_held(tag, mode))
+        run(LOCKER.pass(lock, wait_policy, false, || is_held(tag, mode)))
     };
     if lock.mode.is_weak() {
         return Ok(!yields || pass(lock.mode)?);
@@ -96,12 +96,12 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     let Some(lock) = objects::lock_of(tag, mode).map(of_group) else {
         return;
     };
-    if with(|s| s.objects.contains(&lock)) && !objects::is_in_lock_manager(lock) {
+    if LOCKER.token_of(lock).is_some() && !objects::is_in_lock_manager(lock) {
         return objects::unlocked(tag, lock.mode.lock_number());
     }
     let state = &slot().backend_state;
     state.withdraw_if(lock);
     if state.take_watch() {
-        ask::wake_manager();
+        LOCKER.wake_manager();
     }
 }

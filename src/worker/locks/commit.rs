@@ -1,7 +1,8 @@
 //! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
 
-use super::session::{Cover, check, me, takes_part, with};
-use super::{ask, loans, objects, prefetch, prepared, rows, turns};
+use super::locker::{self, LOCKER};
+use super::session::{me, takes_part, with};
+use super::{ask, objects, prepared, rows, turns};
 use crate::capture::prepare;
 use crate::capture::relation::described;
 use crate::pg::guard::Result;
@@ -12,6 +13,7 @@ use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::worker::errors::{serialization, unavailable};
 use crate::worker::{fairness, retry};
 use pgr_core::changeset::Key;
+use pgr_core::ids::Gid;
 use pgr_core::locks::directory::Claim;
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode, Space};
 use pgr_core::locks::request::WaitPolicy;
@@ -43,11 +45,10 @@ pub fn before_multicast(
             "A transaction of another member has locked a row of {what}."
         )));
     }
-    prefetch::give_back();
-    loans::end();
-    let (has_twins, has_overflowed) =
-        with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
-    let is_alone = !coarse.is_empty() || has_twins && has_overflowed;
+    LOCKER.give_back();
+    LOCKER.end_loans();
+    let has_twins = with(|s| s.transaction.has_twins);
+    let is_alone = !coarse.is_empty() || has_twins && LOCKER.has_overflowed();
     let in_way = || prepared::in_way_of_commit(relations, coarse);
     let pass_twins = |waits| match has_twins {
         true => prepared::pass_twins(&keys, waits),
@@ -77,34 +78,10 @@ pub fn before_multicast(
             wait::notify(Topic::Transactions);
         }
     }
-    check()?;
-    Ok(Some(with(|s| {
-        let since = match s.transaction.cover {
-            Cover::Since(fencing_token, gid)
-                if fencing_token == shmem::lock_state().fencing_token() =>
-            {
-                Some((fencing_token, gid))
-            }
-            _ => None,
-        };
-        // The worker of such a transaction has let go of locks that its helper doesn't take.
-        let replaced = shmem::order().replaced_gid.load(Ordering::SeqCst);
-        Claim {
-            fencing_token: if s.has_locks() {
-                s.fencing_token
-            } else {
-                since.map_or(0, |(fencing_token, _)| fencing_token)
-            },
-            slot: me(),
-            round: s
-                .transaction
-                .round
-                .unwrap_or_else(|| group_locks::with_table(|table| table.round(me()))),
-            is_covered: since.is_some(),
-            has_waited: claims.is_empty() && since.is_some_and(|(_, gid)| replaced <= gid.0),
-            is_awaited,
-        }
-    })))
+    // The worker of a replaced transaction has let go of locks that its helper doesn't take.
+    let replaced = || shmem::order().replaced_gid.load(Ordering::SeqCst);
+    let has_waited = |since: Gid| claims.is_empty() && replaced() <= since.0;
+    LOCKER.claim(is_awaited, has_waited).map(Some)
 }
 
 fn gate(mode: Mode) -> Lock {
@@ -130,18 +107,22 @@ fn pass_gate(is_alone: bool) -> Result<()> {
 
 fn leave_gate(is_alone: bool) -> Result<()> {
     if is_alone {
-        objects::release(gate(Mode::AccessExclusive));
+        LOCKER.release_object(gate(Mode::AccessExclusive));
         group_locks::unlock_commits(0, Mode::Exclusive.lock_number())?;
     }
     slot().backend_state.withdraw();
-    ask::flush();
+    locker::flush();
     Ok(())
 }
 
 /// Waits for the commits of this member that have a key of this transaction, for an equal row.
 /// Certification would take the two rows for one, unless the snapshot GID covers the first commit.
 fn await_twins() -> Result<()> {
-    let look = || check().map(|()| group_locks::with_table(|table| table.begin_commit(me())));
+    let look = || {
+        LOCKER
+            .check()
+            .map(|()| group_locks::with_table(|table| table.begin_commit(me())))
+    };
     // The coordinator notes a verdict, and a session that has failed ends its transaction.
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
         .woken_by(Topic::Room)

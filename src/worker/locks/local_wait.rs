@@ -1,28 +1,23 @@
 //! A wait in PostgreSQL's lock manager can close a cycle that leads through other members.
 
-use super::session::{self, TAKES_PART};
-use super::{ask, prefetch, rows};
+use super::locker::LOCKER;
+use super::session::{TAKES_PART, with};
+use super::{ask, rows};
 use crate::pg::guard::Result;
 use crate::pg::{backend, group_locks, shmem, sys, victim};
 use crate::process::channel;
 use pgr_core::locks::key::Mode;
 use pgr_core::locks::request::{Answer, Question};
+use pgr_core::session::locker::search_again;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::SlotNo;
 use pgr_core::shmem::part::ProcessKind;
-use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How often the cancel of the index builder is repeated. The builder may miss one between two of
 /// its transactions.
 const CANCEL_AGAIN: Duration = Duration::from_millis(100);
-
-thread_local! {
-    /// The start of the current wait, which also serves as the number of its question, and the time
-    /// of its next search for a deadlock.
-    static WAIT: Cell<Option<(u64, Instant)>> = const { Cell::new(None) };
-}
 
 /// Called before each sleep of a wait in PostgreSQL's lock manager. Has the group search for a
 /// deadlock after `deadlock_timeout`, and cancels the index builder if that is in the way.
@@ -38,14 +33,14 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     {
         return Ok(());
     }
-    prefetch::give_back();
+    LOCKER.give_back();
     let (number, now) = (group_locks::wait_start(), Instant::now());
-    let mut next = match WAIT.get().filter(|(known, _)| *known == number) {
+    let mut next = match with(|s| s.local_wait).filter(|(known, _)| *known == number) {
         Some((_, next)) => next,
         // A new wait needs no timer here. That of PostgreSQL's own deadlock check wakes the process
         // after `deadlock_timeout`.
         None => {
-            WAIT.set(Some((number, now + victim::deadlock_timeout())));
+            with(|s| s.local_wait = Some((number, now + victim::deadlock_timeout())));
             return cancel_builder(tag, mode);
         }
     };
@@ -58,9 +53,9 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         });
     }
     if now >= next {
-        session::send(number, Question::Search {});
-        next = now + ask::search_again();
-        WAIT.set(Some((number, next)));
+        ask::send(number, Question::Search {});
+        next = now + search_again(victim::deadlock_timeout());
+        with(|s| s.local_wait = Some((number, next)));
     }
     wake_in(next - now)?;
     cancel_builder(tag, mode)

@@ -1,7 +1,8 @@
 //! A session's side of the jobs that maintenance workers do for it on the other members.
 
-use super::ask::{self, Outcome};
-use super::session::{self, me, with};
+use super::ask;
+use super::locker::{LOCKER, run};
+use super::session::me;
 use crate::capture::maintenance::Message;
 use crate::capture::message::MAINTENANCE;
 use crate::capture::schema;
@@ -15,10 +16,11 @@ use pgr_core::changeset::header::FLAG_SCHEMA;
 use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::job::{Failure, Job, Work};
-use pgr_core::locks::key::{Lock, Mode, Owner};
+use pgr_core::locks::key::Owner;
 use pgr_core::locks::request::Question;
 use pgr_core::locks::survey::Scope;
 use pgr_core::mode::Release;
+use pgr_core::session::locker::Outcome;
 use pgr_core::shmem::answers::Subject;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -50,16 +52,9 @@ pub fn delegate(work: Work) -> Result<Job> {
 
 /// Waits until the healthy members have done the job. Returns the error of one that has failed.
 pub fn collect(job: &Job) -> Result<Option<PgError>> {
-    session::check()?;
-    let lock = Lock {
-        key: job.key(),
-        mode: Mode::ShareUpdateExclusive,
-    };
-    super::prefetch::give_back();
-    match ask::ask(Question::Collect {}, lock, with(|s| s.fencing_token), None)? {
-        Outcome::Granted(gid) => ask::await_grant(gid).map(|()| None),
+    match run(LOCKER.collect(job))? {
+        Outcome::Granted(_) => Ok(None),
         Outcome::Busy => {
-            ask::flush();
             let mut results = results()?.into_iter();
             let failure =
                 results.find_map(|(member, failure)| Some(failed(job.work, member, &failure?)));

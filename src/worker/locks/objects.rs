@@ -1,39 +1,27 @@
 //! The group's side of the locks in PostgreSQL's lock manager: those of relations and other
 //! objects, and advisory ones. In this file, "the lock manager" is PostgreSQL's.
 
-use super::advisory;
-use super::ask::{self, Outcome};
-use super::session::{
-    Asker, Cover, FENCING_TOKEN_WAIT, await_fencing_token, begin, check_alone, takes_part, with,
-};
-use super::{audit, prefetch, prepared, refusals, unasked};
+use super::locker::{self, LOCKER, run};
+use super::session::{check_alone, takes_part, with};
+use super::{advisory, prepared, refusals, unasked};
 use crate::capture::prepare;
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
 use crate::pg::victim::{self, Local};
-use crate::pg::{backend, news, relation, shmem, sys, transaction};
+use crate::pg::{backend, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use crate::process::databases;
 use crate::process::wait::RequiredState;
-use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::fairness::is_optimistic;
-use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
-use pgr_core::limits::READ_LEASE;
+use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::key::{Lock, Mode, Space};
-use pgr_core::locks::request::{Acquire, Locks, Question, WaitPolicy};
+use pgr_core::locks::request::WaitPolicy;
 use pgr_core::session::phase::Phase;
-use pgr_core::shmem::clock::since_boot;
 use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::{ProcSlot, SlotNo};
-use std::cell::Cell;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering::SeqCst;
-
-thread_local! {
-    /// Set between the two calls of [`unlocks_all`].
-    static UNLOCKS_ALL: Cell<bool> = const { Cell::new(false) };
-}
 
 pub(super) fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
     let lock = (group_locks::has_key(tag, backend::database()) && takes_part()).then(|| Lock {
@@ -77,7 +65,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
             check_alone()?;
         }
         if lock.mode != Mode::AccessShare && !is_advisory {
-            with(|s| s.transaction.cover = Cover::Broken);
+            LOCKER.break_cover();
         }
         Ok(true)
     } else if is_advisory {
@@ -94,7 +82,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         Ok(has_it || acquire_advisory(lock, wait_policy)?)
     } else if lock.mode.is_weak() {
         if !waits {
-            refusals::await_holders(&[lock])?;
+            run(LOCKER.await_holders(&[lock]))?;
         }
         Ok(passes_prepared(lock, waits)?
             && weak(lock.as_remote_lock(), wait_policy, || is_held(tag, mode))?)
@@ -173,8 +161,8 @@ fn maintain(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
         // Under the old defaults, maintenance raises no remote strong locks, so other members go on
         // writing. It therefore asks only for its first lock. While it waited for a further one,
         // its first lock could block the helper that it waits for.
-        false if !is_maintenance() || with(|s| s.has_locks()) => Ok(true),
-        false => acquire(lock, wait_policy, false),
+        false if !is_maintenance() || LOCKER.has_locks() => Ok(true),
+        false => run(LOCKER.acquire_object(lock, wait_policy, false)),
     }
 }
 
@@ -228,179 +216,12 @@ fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, wait_policy: WaitPolicy) -> R
 /// Returns false if one does, and `wait_policy` doesn't wait. Reads go on without the group if it
 /// can't be asked.
 pub(super) fn weak(lock: Lock, wait_policy: WaitPolicy, has_it: impl Fn() -> bool) -> Result<bool> {
-    pass(lock, wait_policy, lock.mode != Mode::AccessShare, has_it)
+    run(LOCKER.pass(lock, wait_policy, lock.mode != Mode::AccessShare, has_it))
 }
 
-/// Like [`weak`]. `writes` says that the transaction's changeset relies on the lock.
-pub(super) fn pass(
-    lock: Lock,
-    wait_policy: WaitPolicy,
-    writes: bool,
-    has_it: impl Fn() -> bool,
-) -> Result<bool> {
-    loop {
-        let fencing_token = match shmem::lock_state().fencing_token() {
-            0 if writes => await_fencing_token()?.unwrap_or(0),
-            fencing_token => fencing_token,
-        };
-        if writes {
-            with(|s| s.transaction.locks_in(fencing_token));
-        }
-        let outcome = match shmem::lock_state().admit(&slot().backend_state, lock) {
-            Some(gid) if gid <= shmem::order().shown() => return Ok(true),
-            _ if fencing_token == 0 || has_it() => return Ok(true),
-            Some(gid) => Outcome::Granted(gid),
-            None => ask::patiently(wait_policy, |wait_policy, timeout| {
-                ask::ask(
-                    Question::Pass { lock, wait_policy },
-                    lock,
-                    fencing_token,
-                    timeout,
-                )
-            })?,
-        };
-        match outcome {
-            Outcome::Granted(gid) if RequiredState::Granting.holds() => {
-                // Wait until helpers have applied the change that the strong lock was for. If the
-                // session took its local lock first, they would abort it.
-                return ask::await_grant(gid).map(|()| true);
-            }
-            Outcome::Busy => return Ok(false),
-            Outcome::Granted(_) | Outcome::Closed => {
-                with(|s| s.transaction.cover = Cover::Broken);
-                return Ok(true);
-            }
-            Outcome::Again | Outcome::Lost => ask::flush(),
-        }
-    }
-}
-
-/// Gets a strong lock from its home, and raises its remote strong locks on the other members if it
-/// needs any. Returns false if the lock is not free, and `wait_policy` doesn't wait.
+/// Gets a strong lock. Returns false if it is not free, and `wait_policy` doesn't wait.
 pub(super) fn strong(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
-    acquire(lock, wait_policy, has_remote_locks(lock))
-}
-
-fn acquire(lock: Lock, wait_policy: WaitPolicy, remote_locks: bool) -> Result<bool> {
-    while let Some(fencing_token) = begin()? {
-        // The session may have the group's lock already, if a subtransaction has failed between
-        // getting that and getting the lock manager's.
-        let is_new = with(|s| !s.objects.contains(&lock));
-        if !is_new {
-            return Ok(true);
-        }
-        let had_locks = with(|s| s.has_locks());
-        with(|s| {
-            s.objects.insert(lock);
-            s.newest = Some(lock);
-        });
-        let outcome = ask_for(lock, wait_policy, remote_locks, fencing_token);
-        if let Ok(Outcome::Granted(gid)) = outcome {
-            news::note();
-            prefetch::done(Asker::Request);
-            ask::await_grant(gid)?;
-            return Ok(true);
-        }
-        release(lock);
-        let outcome = outcome?;
-        ask::flush();
-        match outcome {
-            Outcome::Busy => return Ok(false),
-            Outcome::Closed => return Err(unavailable()),
-            Outcome::Lost if had_locks && shmem::lock_state().has_lost(fencing_token) => {
-                return Err(locks_lost());
-            }
-            _ => {}
-        }
-    }
-    Ok(true)
-}
-
-/// Whether a lock needs remote strong locks, because it keeps out weak locks or autovacuum.
-#[must_use]
-pub fn has_remote_locks(lock: Lock) -> bool {
-    let is_relation = lock.key.id >> 32 == u64::from(sys::RelationRelationId);
-    lock.key.space.is(Space::OBJECTS)
-        && (lock.mode.is_against_weak()
-            || is_relation && shmem::lock_state().mode().waits_at_origin())
-}
-
-fn ask_for(
-    lock: Lock,
-    wait_policy: WaitPolicy,
-    remote_locks: bool,
-    fencing_token: u64,
-) -> Result<Outcome> {
-    // If nobody is in the way, one request gets both the lock and its remote strong locks.
-    if remote_locks && wait_policy == (WaitPolicy::Wait {}) && !lock.key.keeps_out_own_member() {
-        prefetch::ask_for_locks(Asker::Request, &[lock, lock.as_remote_lock()])?;
-    }
-    let first = match prefetch::adopt(lock, fencing_token) {
-        true => Outcome::Granted(Gid::ZERO),
-        false => {
-            let (locks, keeps) = (Locks::first_of(&[lock]), true);
-            ask::acquire(
-                Acquire {
-                    locks,
-                    wait_policy,
-                    keeps,
-                },
-                fencing_token,
-            )?
-        }
-    };
-    let (Outcome::Granted(gid), true) = (first, remote_locks) else {
-        return Ok(first);
-    };
-    if prefetch::adopt(lock.as_remote_lock(), fencing_token) {
-        return Ok(first);
-    }
-    Ok(
-        match ask_for_remote_locks(lock, wait_policy, fencing_token)? {
-            Outcome::Granted(other) => Outcome::Granted(gid.max(other)),
-            outcome => outcome,
-        },
-    )
-}
-
-fn ask_for_remote_locks(
-    lock: Lock,
-    wait_policy: WaitPolicy,
-    fencing_token: u64,
-) -> Result<Outcome> {
-    let lock = lock.as_remote_lock();
-    let ask = |wait_policy, timeout| {
-        ask::ask(
-            Question::RemoteLock { lock, wait_policy },
-            lock,
-            fencing_token,
-            timeout,
-        )
-    };
-    ask::patiently(wait_policy, ask)
-}
-
-/// Releases a lock, with its remote strong locks.
-pub(super) fn release(lock: Lock) {
-    with(|s| {
-        if s.objects.remove(&lock) {
-            s.release(|table, me, gid| {
-                let remote_locks = lock
-                    .key
-                    .space
-                    .is(Space::OBJECTS)
-                    .then(|| table.release(me, lock.as_remote_lock(), gid));
-                table
-                    .release(me, lock, gid)
-                    .max(remote_locks.unwrap_or_default())
-            });
-        }
-    });
-    if lock.key.space.is_advisory()
-        && !with(|s| s.objects.first().is_some_and(|l| l.key.space.is_advisory()))
-    {
-        advisory::forget();
-    }
+    run(LOCKER.strong(lock, wait_policy))
 }
 
 /// Called when the lock manager has released a lock.
@@ -410,27 +231,27 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     };
     slot().backend_state.withdraw_if(lock);
     if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
-        release(lock);
+        LOCKER.release_object(lock);
     }
     // `flush` may wait for an answer, and a certified transaction must not read its queue of
     // messages. It tells the group's lock manager of the release when it ends.
     if channel::phase() == Phase::Open {
         if unasked::is_releasing() {
-            ask::wake_manager();
-        } else if !UNLOCKS_ALL.get() {
-            ask::flush();
+            LOCKER.wake_manager();
+        } else if !with(|s| s.unlocks_all) {
+            locker::flush();
         }
     } else if slot().backend_state.take_watch() {
-        ask::wake_manager();
+        LOCKER.wake_manager();
     }
 }
 
 /// Called before and after the session releases all its advisory locks, one by one. A single
 /// message at the end tells the group of all these releases.
 pub fn unlocks_all(begins: bool) {
-    UNLOCKS_ALL.set(begins);
+    with(|s| s.unlocks_all = begins);
     if !begins && takes_part() {
-        ask::flush();
+        locker::flush();
     }
 }
 
@@ -456,33 +277,19 @@ pub fn unlocked_all() {
         return;
     }
     slot().only_locks_catalogs.store(0, SeqCst);
-    let held = with(|s| Vec::from_iter(s.objects.iter().copied()));
-    (held.into_iter().filter(|lock| !is_in_lock_manager(*lock))).for_each(release);
-    if cfg!(debug_assertions) {
-        audit::objects_are_known();
-    }
-    slot().backend_state.withdraw();
-    refusals::finish_end();
-    ask::flush();
+    run(LOCKER.unlocked_all(is_in_lock_manager));
 }
 
-/// Called when a subtransaction was rolled back. If it had got the group's lock and was still
-/// waiting for the lock manager's, releases the group's.
-pub(super) fn subtransaction_aborted() {
-    if let Some(lock) = with(|s| s.newest.take())
-        .filter(|lock| !is_in_lock_manager(*lock) && !outlasts_checks(*lock))
-    {
-        release(lock);
-    }
-    slot().backend_state.withdraw();
-    ask::flush();
+/// Whether the group's lock stays when a subtransaction is rolled back.
+pub(super) fn stays(lock: Lock) -> bool {
+    is_in_lock_manager(lock) || outlasts_checks(lock)
 }
 
 /// Waits for the transactions of other members whose weak locks conflict with this lock now.
 pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // Local work concerns no other member. The exception is that of a CONCURRENTLY statement, which
     // runs under a lock of the group.
-    let is_own = scope::current() == Scope::Local && !(can_ask() && with(|s| s.has_locks()))
+    let is_own = scope::current() == Scope::Local && !(can_ask() && LOCKER.has_locks())
         || group_locks::is_of_catalog(tag);
     let Some(lock) = lock_of(tag, mode).filter(|_| shmem::lock_state().is_on() && !is_own) else {
         return Ok(());
@@ -494,18 +301,8 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
             slot.backend_state.set_awaited(holder.id, lock);
         }
     }
-    while let Some(fencing_token) = begin()? {
-        match ask_for_remote_locks(lock, WaitPolicy::Drain {}, fencing_token)? {
-            Outcome::Granted(gid) => {
-                ask::await_grant(gid)?;
-                return match lock.mode {
-                    Mode::AccessExclusive => prepare::await_former_lockers(tag.locktag_field2),
-                    _ => Ok(()),
-                };
-            }
-            Outcome::Closed => return Err(unavailable()),
-            _ => ask::flush(),
-        }
+    if run(LOCKER.drain(lock))? && lock.mode == Mode::AccessExclusive {
+        prepare::await_former_lockers(tag.locktag_field2)?;
     }
     Ok(())
 }
@@ -513,17 +310,8 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
 /// Gets an advisory lock from the group. Returns false if it is not free and `wait_policy` doesn't
 /// wait.
 fn acquire_advisory(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
-    // Wait until the member's fencing token is confirmed. A member that is cut off would otherwise
-    // grant the lock, only to end the session for having lost it.
-    let is_confirmed = || {
-        Ok(await_fencing_token()?.is_none()
-            || shmem::lock_state().is_confirmed(since_boot(), READ_LEASE))
-    };
-    if !is_confirmed()? && !FENCING_TOKEN_WAIT.until(is_confirmed)? {
-        return Err(unavailable());
-    }
-    let is_granted = strong(lock, wait_policy)?;
-    if let Some(fencing_token) = with(|s| s.objects.contains(&lock).then_some(s.fencing_token)) {
+    let is_granted = run(LOCKER.advisory(lock, wait_policy))?;
+    if let Some(fencing_token) = LOCKER.token_of(lock) {
         advisory::guard(fencing_token)?;
     } else {
         // The lock is not the group's. The server may have left its group meanwhile.

@@ -6,7 +6,7 @@
 //! Verdicts rely on [`before_keys`] as they do on the group's locks, which such a transaction has
 //! given up. The other waits only spare the session a 40001.
 
-use super::session::{Cover, with};
+use super::locker::LOCKER;
 use crate::capture::{prepare, role_names, table_lock};
 use crate::pg::guard::Result;
 use crate::pg::schema::{self, Object};
@@ -68,7 +68,7 @@ impl Probe {
                 Holder::At(gid) => after = gid,
                 Holder::Nobody => return Ok(None),
                 Holder::Unknown => {
-                    with(|s| s.transaction.cover = Cover::Broken);
+                    LOCKER.break_cover();
                     return Ok(None);
                 }
             }

@@ -1,22 +1,22 @@
 //! Locks of rows and unique keys.
 
-use super::ask::{self, Outcome, StatementCount};
 use super::deferrable::Change;
-use super::session::{Asker, Cover, begin, me, takes_part, with};
-use super::{objects, prefetch, prepared, turns};
+use super::locker::{LOCKER, run};
+use super::session::{takes_part, with};
+use super::{ask, objects, prefetch, prepared, turns};
 use crate::capture::relation::{Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::{change, transaction as captured};
-use crate::pg::group_locks::{self, HeapRow, with_table};
+use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{shmem, transaction};
-use crate::worker::errors::{locks_lost, unavailable};
+use crate::pg::{backend, shmem, transaction};
 use crate::worker::fairness::is_optimistic;
 use pgr_core::bounds;
 use pgr_core::ids::Gid;
 use pgr_core::locks::key::{Lock, Mode};
-use pgr_core::locks::request::{Acquire, KEYS_MAX, Locks, WaitPolicy};
+use pgr_core::locks::request::WaitPolicy;
+use pgr_core::session::locker::state::Asker;
 use pgr_core::writeset::key::KEY_WRITES_ONLY;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,8 +24,6 @@ use std::rc::Rc;
 thread_local! {
     /// Memory for the keys of one capture, kept for the next one.
     static SPARE: Cell<Vec<Wanted>> = const { Cell::new(Vec::new()) };
-    /// The number of rows that the client's request has changed or locked.
-    static LOCKED: StatementCount = const { StatementCount::new() };
 }
 
 /// What a session does if a row is locked.
@@ -94,7 +92,7 @@ pub(super) fn explain_order(error: PgError) -> PgError {
         PgError::Raised(raised) if raised.sqlstate == "40P01" => raised.detail.clone(),
         _ => None,
     };
-    match detail.filter(|_| LOCKED.with(|locked| locked.add(0)) > 0) {
+    match detail.filter(|_| count_locked(0) > 0) {
         Some(detail) => error.detail(format!(
             "{detail}\nEach member stores rows in its own order, so equal statements on many rows \
              may lock them in opposite orders. SELECT ... ORDER BY ... FOR UPDATE locks them in one."
@@ -153,45 +151,24 @@ pub fn await_conflict(rel: Handle, place: HeapRow, usage: Use) -> Result<bool> {
     await_duplicate(rel, place)
 }
 
-/// Waits for the lock of a row, and then has it as a prefetched one.
-pub fn await_turn(lock: Lock, asker: Asker) -> Result<()> {
-    let before = count();
-    acquire(&[lock], WaitPolicy::Wait {}, true)?;
-    if count() > before && prefetch::set_aside(asker, lock)? {
-        with(|s| s.transaction.rows -= 1);
-    }
-    Ok(())
-}
-
-/// The number of the transaction's row locks.
-#[must_use]
-pub fn count() -> u32 {
-    with(|s| s.transaction.rows)
-}
-
 fn begin_try() {
-    with(|s| s.transaction.tried = s.transaction.tried.or(Some(s.transaction.rows)));
+    LOCKER.begin_try();
     group_locks::set_tries_row(true);
 }
 
-/// Called with the heap's result. One server has no lock on a row that is gone or was skipped.
-pub fn done(is_locked: bool) {
-    group_locks::set_tries_row(false);
-    LOCKED.with(|locked| locked.add(is_locked.into()));
-    if let Some(kept) = with(|s| s.transaction.tried.take()).filter(|_| !is_locked) {
-        release(kept);
-        ask::flush();
-    }
+/// Adds to the rows that the client's request has changed or locked, and returns their number.
+fn count_locked(more: usize) -> usize {
+    with(|s| s.locked_rows.add(backend::statement_start(), more))
 }
 
-/// Releases the newest row locks, until `kept` are left.
-pub(super) fn release(kept: u32) {
-    with(|s| {
-        if s.transaction.round.is_some() {
-            s.release(|table, me, gid| table.release_rows(me, kept, gid));
-        }
-        (s.transaction.rows, s.transaction.tried) = (kept.min(s.transaction.rows), None);
-    });
+/// Called with the heap's result.
+pub fn done(is_locked: bool) {
+    group_locks::set_tries_row(false);
+    count_locked(is_locked.into());
+    match is_locked {
+        true => LOCKER.keep_tried(),
+        false => run(LOCKER.release_tried()),
+    }
 }
 
 /// Runs `capture`, and gets the locks for its keys.
@@ -202,7 +179,7 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
 /// `is_tentative` says that these are keys of a row that is not inserted yet.
 fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result<()> {
     if !(shmem::lock_state().is_on() && takes_part()) {
-        with(|s| s.transaction.cover = Cover::Broken);
+        LOCKER.break_cover();
         return capture();
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
@@ -217,7 +194,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
             claim_later(&locks);
         } else {
             // The heap has changed, so what was tried stays.
-            with(|s| s.transaction.tried = None);
+            LOCKER.keep_tried();
             acquire(&locks, WaitPolicy::Wait {}, true).map_err(explain_order)?;
             prepared::before_keys(&locks)?;
         }
@@ -253,7 +230,7 @@ fn of_removal(value: Lock, mode: Mode) -> Lock {
 /// Locks such a value that is removed, or added. As on one server, only its check waits for others.
 /// `is_tentative` says that a row may get it next, and is captured again then.
 fn change_deferrable(value: Lock, is_tentative: bool) -> Result<()> {
-    with(|s| s.transaction.tried = None);
+    LOCKER.keep_tried();
     if value.mode != Mode::Insert {
         acquire(
             &[of_removal(value, Mode::RowShared)],
@@ -315,14 +292,11 @@ fn note_value(value: Lock, rows: i32, lock_gid: Option<Gid>) -> Result<()> {
 }
 
 fn claim_later(locks: &[Lock]) {
-    with(|s| {
-        let t = &mut s.transaction;
-        if bounds::KEYS_EXACT_MAX.is_exceeded_by(t.claims.len() + locks.len()) {
-            t.cover = Cover::Broken;
-        } else {
-            t.claims.extend(locks);
-        }
-    });
+    let count = with(|s| s.transaction.claims.len()) + locks.len();
+    match bounds::KEYS_EXACT_MAX.is_exceeded_by(count) {
+        true => LOCKER.break_cover(),
+        false => with(|s| s.transaction.claims.extend(locks)),
+    }
 }
 
 /// Takes the locks that the transaction has put off. Returns a relation in which another member has
@@ -330,7 +304,7 @@ fn claim_later(locks: &[Lock]) {
 pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
     locks.sort_unstable();
     locks.dedup();
-    prefetch::ask_for_locks(Asker::Commit, locks)?;
+    run(LOCKER.prefetch_locks(Asker::Commit, locks))?;
     for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
         if acquire(same, WaitPolicy::Claim {}, true)?.is_none() {
             return Ok(Some(same[0].key.space.0));
@@ -342,126 +316,5 @@ pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `wait_policy`
 /// doesn't wait. The session holds them afterwards if `keeps`.
 pub(super) fn acquire(locks: &[Lock], wait_policy: WaitPolicy, keeps: bool) -> Result<Option<Gid>> {
-    let mut rest = locks;
-    let mut gid = Gid::ZERO;
-    // After each ordinary request, which may have waited, it asks for all the rest again.
-    let is_many = locks.len() > KEYS_MAX && wait_policy != (WaitPolicy::Try {});
-    let mut asks_ahead = is_many;
-    while let Some(first) = rest.first() {
-        let Some(fencing_token) = begin()? else {
-            return Ok(Some(gid));
-        };
-        let whole = Lock::new(first.key.space, 0, Mode::Whole);
-        let (request, count) = match next_request(rest, (whole, fencing_token), keeps) {
-            Step::Held => {
-                rest = &rest[1..];
-                continue;
-            }
-            // On the home, a pass over the rest for every few locks would take quadratic time.
-            Step::Ask(asked, true)
-                if asked.len() < rest.len() && asks_ahead && prefetch::is_any_missing(&asked) =>
-            {
-                asks_ahead = false;
-                gid = gid.max(prefetch::ask_for_locks(Asker::Request, rest)?);
-                continue;
-            }
-            Step::Overflow => (
-                Acquire {
-                    locks: Locks::first_of(&[whole]),
-                    wait_policy,
-                    keeps: true,
-                },
-                0,
-            ),
-            Step::Ask(locks, keeps) => (
-                Acquire {
-                    locks,
-                    wait_policy,
-                    keeps,
-                },
-                locks.len(),
-            ),
-        };
-        let rows = with(|s| s.transaction.rows);
-        let outcome = ask::acquire(request, fencing_token);
-        if let Ok(Outcome::Granted(granted)) = outcome {
-            with(|s| {
-                s.transaction.rows += if request.keeps {
-                    request.locks.len() as u32
-                } else {
-                    0
-                }
-            });
-            (rest, gid, asks_ahead) = (&rest[count..], gid.max(granted), is_many);
-            continue;
-        }
-        // The grant may have come just as the session gave up.
-        with(|s| s.release(|table, me, gid| table.release_rows(me, rows, gid)));
-        match outcome? {
-            Outcome::Busy => return Ok(None),
-            Outcome::Closed => return Err(unavailable()),
-            Outcome::Lost
-                if with(|s| s.has_locks()) && shmem::lock_state().has_lost(fencing_token) =>
-            {
-                return Err(locks_lost());
-            }
-            _ => ask::flush(),
-        }
-    }
-    if is_many {
-        prefetch::done(Asker::Request);
-    }
-    if wait_policy != (WaitPolicy::Claim {}) {
-        ask::await_grant(gid)?;
-    }
-    Ok(Some(gid))
-}
-
-enum Step {
-    /// The transaction has the first lock.
-    Held,
-    /// The session must lock the whole relation first.
-    Overflow,
-    /// The session asks for these first locks, and records them or not.
-    Ask(Locks, bool),
-}
-
-fn next_request(locks: &[Lock], (whole, fencing_token): (Lock, u64), keeps: bool) -> Step {
-    let (me, subtransaction) = (me(), transaction::current_subtransaction());
-    with(|s| {
-        let t = &mut s.transaction;
-        t.marks.before_capture(subtransaction, || t.rows);
-        with_table(|table| {
-            t.round.get_or_insert_with(|| table.next_round(me));
-            let first = Locks::first_of(locks);
-            let is_prefetched = |lock| {
-                s.prefetch.is_asked()
-                    && table.fencing_token() == fencing_token
-                    && table.has_prefetched(me, lock)
-            };
-            match first
-                .iter()
-                .take_while(|lock| !table.holds(me, **lock) && !is_prefetched(**lock))
-                .count()
-            {
-                0 => {
-                    if keeps && !table.holds(me, first[0]) && table.adopt(me, first[0]) {
-                        t.rows += 1;
-                    }
-                    Step::Held
-                }
-                count => {
-                    let new = Locks::first_of(&first[..count]);
-                    if !keeps || t.has_overflowed && table.holds(me, whole) {
-                        Step::Ask(new, false)
-                    } else if table.overflows(me) {
-                        t.has_overflowed = true;
-                        Step::Overflow
-                    } else {
-                        Step::Ask(new, true)
-                    }
-                }
-            }
-        })
-    })
+    run(LOCKER.acquire_rows(locks, wait_policy, keeps))
 }

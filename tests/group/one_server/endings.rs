@@ -90,6 +90,39 @@ fn a_commit_that_another_member_shows_has_ended_on_its_own() {
 }
 
 #[test]
+fn a_commit_that_stands_still_holds_up_only_those_who_need_its_end() {
+    let group = group("endings-lagging");
+    let bounded = |member| session(&group, member, "SET statement_timeout = '60s'");
+    let lead = "SELECT pg_advisory_lock(2); BEGIN; INSERT INTO log VALUES (1)";
+    let mut elected = session(&group, 2, lead);
+    std::thread::scope(|scope| {
+        let _held = Held::commits(&group, 2);
+        scope.spawn(|| run(&mut elected, "COMMIT"));
+        group.await_own(&group.servers[0], "SELECT count(*) FROM log", 1);
+        for member in [1, 3] {
+            let kept = "SELECT pg_try_advisory_lock(2)::int4";
+            assert_eq!(number(&mut bounded(member), kept), 0);
+        }
+    });
+    let mut rival = session(&group, 2, &format!("{HOLD}; INSERT INTO log VALUES (2)"));
+    std::thread::scope(|scope| {
+        let held = Held::commits(&group, 2);
+        scope.spawn(|| run(&mut rival, "COMMIT"));
+        group.await_own(&group.servers[0], "SELECT count(*) FROM log", 2);
+        let mut impatient = bounded(3);
+        run(&mut impatient, "SET lock_timeout = 1");
+        let ending = "SELECT pg_try_advisory_lock(1)::int4";
+        assert_eq!(number(&mut impatient, ending), 0);
+        fails(&mut impatient, "BEGIN; LOCK read NOWAIT", "55P03");
+        let found = outcome_beside(&group, 3, PAST_READER.0, || {
+            run(&mut bounded(1), "TABLE read");
+            drop(held);
+        });
+        assert_eq!(found, PAST_READER.1);
+    });
+}
+
+#[test]
 fn the_rows_of_a_large_transaction_are_free_at_once() {
     let group = with_home(
         "endings-slices",

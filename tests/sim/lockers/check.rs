@@ -24,6 +24,8 @@ pub struct Checker {
     pub directory: Directory,
     /// When a member has last begun to hold locks, in µs.
     pub complete_since: u64,
+    /// For each site whose member has lagged, when that ended.
+    lagged: BTreeMap<usize, u64>,
     /// The changesets that were sent, by their bytes.
     sent: BTreeMap<Vec<u8>, (Sender, Changeset)>,
     /// Those that have passed. For other members, their rows are free.
@@ -48,6 +50,19 @@ pub struct Checker {
 impl Checker {
     pub fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// A member begins or ceases to lag.
+    pub fn lags(&mut self, site: usize, lags: bool, now: u64) {
+        self.count("lagging");
+        self.lagged.insert(site, if lags { u64::MAX } else { now });
+    }
+
+    /// How many members other than that of a site have lagged since a time. Nobody waits for their
+    /// jobs.
+    pub fn laggards(&self, beside: usize, since: u64) -> usize {
+        let has_lagged = |(site, until): &(&usize, &u64)| **site != beside && **until >= since;
+        self.lagged.iter().filter(has_lagged).count()
     }
 
     /// The number of members that hold locks.

@@ -14,6 +14,8 @@ pub struct Habits {
     pub edition: u8,
     /// All transactions lock in one order, so there is no deadlock.
     pub has_order: bool,
+    /// All transactions take one advisory lock, and nothing else.
+    pub elects: bool,
     /// Steps in which a session is idle in its transaction.
     pub dawdling: u64,
     /// Steps in which a session that waits is cancelled.
@@ -81,6 +83,7 @@ impl Habits {
                 ..any
             },
             Plant::NoTimer => Habits {
+                elects: true,
                 dawdling: 995,
                 drawing: 0,
                 cancelling: 0,
@@ -105,6 +108,7 @@ impl Habits {
             has_faults,
             edition: rng.pick(&[current, current, current, EDITION_0_4, 0]),
             has_order: rng.per_mille(300),
+            elects: rng.per_mille(30),
             dawdling: rng.pick(&[0, 500, 900, 995]),
             cancelling: rng.pick(&[0, 0, 20]),
             fetching: rng.pick(&[0, 100]),

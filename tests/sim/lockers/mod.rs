@@ -6,13 +6,15 @@ pub mod check;
 pub mod habits;
 pub mod loans;
 mod maintenance_workers;
+pub mod process;
 mod reference;
 mod rivals;
 pub mod session;
 
+use crate::scenario::Plant;
 use maintenance_workers::MaintenanceWorkers;
 use session::Session;
-use support::machine::SLOTS;
+use support::machine::{Machine, SLOTS};
 
 /// The coordinator knows the session in slot `n` as worker `FIRST_WORKER + n`.
 pub const FIRST_WORKER: u32 = 100;
@@ -26,9 +28,10 @@ pub struct Lockers {
 }
 
 impl Lockers {
-    pub fn new() -> Lockers {
+    pub fn new(machine: &Machine, plant: Plant) -> Lockers {
+        let session = |slot| Session::new(machine, slot, plant);
         Lockers {
-            sessions: (0..SLOTS).map(Session::new).collect(),
+            sessions: (0..SLOTS).map(session).collect(),
             maintenance_workers: MaintenanceWorkers::default(),
             decisions: 0,
         }

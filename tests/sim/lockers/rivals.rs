@@ -2,7 +2,7 @@
 //! way. It knows what sessions have asked for, and nothing of their managers.
 
 use pgr_core::ids::Gid;
-use pgr_core::locks::key::{Lock, Mode};
+use pgr_core::locks::key::{Lock, Space};
 use std::collections::BTreeMap;
 
 /// Without a doubt, a home answers from its own copy, so a lock stays busy until its release has
@@ -19,12 +19,14 @@ pub enum Wanted {
     One(Lock),
     /// The keys that a home makes of new values. Their ids have more than 32 bits.
     Serials,
+    /// The lock of a whole table, which a transaction takes if it has too many of its rows.
+    Overflow(Space),
 }
 
 impl Wanted {
     fn keeps_out(self, lock: Lock) -> bool {
         match self {
-            Wanted::One(other) if other.mode == Mode::Whole => other.key.space == lock.key.space,
+            Wanted::Overflow(space) => space == lock.key.space,
             Wanted::One(other) => other.key == lock.key && other.mode.conflicts(lock.mode),
             Wanted::Serials => lock.key.space.is_relation() && lock.key.id > u64::from(u32::MAX),
         }

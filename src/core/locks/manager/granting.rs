@@ -9,6 +9,7 @@
 
 use super::Manager;
 use crate::ids::{Gid, MemberId};
+use crate::limits::NOWAIT_HOLD_TIME;
 use crate::limits::READ_LEASE;
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::home::{Answers, Waiter};
@@ -19,6 +20,7 @@ use crate::locks::server::Server;
 use crate::locks::stock::Cursor;
 use crate::locks::survey::LockWait;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Spaces that this member is the home of, in one epoch.
 #[derive(Debug)]
@@ -47,7 +49,8 @@ pub(super) struct State {
     /// is not confirmed yet.
     deferred: Vec<Waiter>,
     /// Requests about remote strong locks that don't wait, until they are free or confirmed busy.
-    tried: Vec<LockWait>,
+    /// Each has the time of its arrival.
+    tried: Vec<(LockWait, Duration)>,
     nexts: Vec<Next>,
     /// What earlier homes have told of sequences that nobody has used here yet.
     pub cursors: BTreeMap<Space, Cursor>,
@@ -85,7 +88,7 @@ impl State {
             shard.gid = shard.gid.max(gid);
         }
         self.deferred.retain(|waiter| waiter.owner.member != member);
-        self.tried.retain(|wait| wait.owner.member != member);
+        self.tried.retain(|(wait, _)| wait.owner.member != member);
         self.nexts.retain(|next| next.from != member);
         self.has_news = true;
     }
@@ -145,7 +148,7 @@ impl<S: Server> Manager<S> {
                     weak,
                 };
                 if self.is_doubted(owner, number) {
-                    self.granting.tried.push(wait);
+                    self.granting.tried.push((wait, self.server.now()));
                 } else {
                     self.lock_remotely(wait, wait_policy, &mut answers);
                 }
@@ -239,28 +242,36 @@ impl<S: Server> Manager<S> {
 
     /// Answers the requests in [`State::tried`] that are free by now, or surely not.
     fn serve_tried(&mut self, answers: &mut Answers) {
-        for wait in std::mem::take(&mut self.granting.tried) {
-            let rivals = (self.remote_locks).rivals(&self.server, wait, self.raises(wait));
-            if self.may_answer(wait.owner, &rivals) {
+        for (wait, since) in std::mem::take(&mut self.granting.tried) {
+            let raises = self.raises(wait);
+            let rivals = self.remote_locks.rivals(&self.server, wait, raises);
+            let is_clear = match raises {
+                true => rivals.is_empty() || self.has_running_rival(wait, rivals),
+                false => self.may_answer(wait.owner, &rivals),
+            };
+            if is_clear {
                 self.lock_remotely(wait, WaitPolicy::Try {}, answers);
+            } else if raises && self.server.now() - since >= NOWAIT_HOLD_TIME {
+                let (slot, number) = (wait.owner.slot, wait.number);
+                answers.push((wait.owner.member, Ticket { slot, number }, Answer::Again {}));
             } else {
-                self.granting.tried.push(wait);
+                self.granting.tried.push((wait, since));
             }
         }
     }
 
-    /// Whether a request would be refused for transactions that may have ended.
-    fn is_in_doubt(&mut self, waiter: &Waiter) -> bool {
-        self.is_doubted(waiter.owner, waiter.number) && {
-            let rivals = (self.server).with_table(|table| self.home.rivals(table, waiter));
-            !self.may_answer(waiter.owner, &rivals)
-        }
+    /// Whether one of these holders of weak locks is in a transaction that is not ending.
+    fn has_running_rival(&self, wait: LockWait, mut rivals: Vec<Owner>) -> bool {
+        rivals.retain(|rival| (self.server.backend_state(rival.slot).progress().end()).is_none());
+        // One may have finished its end in between.
+        let again = self.remote_locks.rivals(&self.server, wait, true);
+        again.iter().any(|rival| rivals.contains(rival))
     }
 
     pub(super) fn release(&mut self, owner: Owner, version: u64, locks: &[Lock], gid: Gid) {
         self.prefetch.released(owner);
         let granting = &mut self.granting;
-        granting.tried.retain(|wait| wait.owner != owner);
+        granting.tried.retain(|(wait, _)| wait.owner != owner);
         granting.deferred.retain(|waiter| waiter.owner != owner);
         (granting.nexts).retain(|next| (next.from, next.ticket.slot) != (owner.member, owner.slot));
         self.remote_locks.release(&self.server, owner, locks, gid);
@@ -377,25 +388,32 @@ impl<S: Server> Manager<S> {
             let is_lent = |lock: &Lock| self.lending.in_way(owner.member, lock.key).is_some();
             self.is_served(request.locks.space()) && !request.locks.iter().any(is_lent)
         });
-        let mut served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
-        served.retain(|waiter| {
-            let is_in_doubt = self.is_in_doubt(waiter);
-            deferred.extend(is_in_doubt.then_some(*waiter));
-            !is_in_doubt
-        });
-        self.granting.deferred = deferred;
+        let served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
         debug_assert!(
             (served.iter()).all(|waiter| self.is_home_of(waiter.request.locks.space())),
             "a request is not at its home: {served:?}"
         );
-        if !served.is_empty() || self.home.has_work() {
+        // Each grant may change who is in the way of a doubted request, so these come last.
+        let (doubted, plain): (
+            smallvec::SmallVec<[Waiter; 2]>,
+            smallvec::SmallVec<[Waiter; 2]>,
+        ) = (served.into_iter()).partition(|waiter| self.is_doubted(waiter.owner, waiter.number));
+        if !plain.is_empty() || self.home.has_work() {
             self.server.with_table(|table| {
                 self.home.serve(table, &mut answers);
-                for waiter in served {
+                for waiter in plain {
                     self.home.acquire(table, waiter, &mut answers);
                 }
             });
         }
+        for waiter in doubted {
+            let rivals = (self.server).with_table(|table| self.home.rivals(table, &waiter));
+            match self.may_answer(waiter.owner, &rivals) {
+                true => (self.server).with_table(|t| self.home.acquire(t, waiter, &mut answers)),
+                false => deferred.push(waiter),
+            }
+        }
+        self.granting.deferred = deferred;
         if has_news {
             self.publish_shards();
         }

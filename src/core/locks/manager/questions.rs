@@ -342,7 +342,14 @@ impl<S: Server> Manager<S> {
                 self.finish_if_complete(ticket.slot);
             }
             // Other members may have raised the remote strong lock, or be at work.
-            (Question::RemoteLock { .. } | Question::Collect {}, _) => self.answer(ticket, answer),
+            (Question::RemoteLock { .. } | Question::Collect {}, _) => {
+                // No grant may follow, as when the refusing member is gone next. The session would
+                // not know of that lock.
+                let Ticket { slot, number } = ticket;
+                (self.server)
+                    .with_table(|t| t.is_asking(slot, number).then(|| t.set_asking(slot, 0)));
+                self.answer(ticket, answer);
+            }
             _ => {
                 self.pending.remove(&ticket.slot);
                 self.answer(ticket, answer);

@@ -10,6 +10,9 @@
 //! - A lock that is still held after the answer was therefore held, by a running transaction, at
 //!   some time since the session could last learn anything.
 //! - An ending transaction waits for no session, so this wait is in no deadlock.
+//! - A remote strong lock needs no question, because its rivals are sessions of the same member.
+//!   While it waits for them, it keeps out the readers of the other members. So its session soon
+//!   lets go of it, and asks again.
 //! - What a silent member holds, and what is withheld after an expulsion, is busy without an
 //!   answer.
 
@@ -179,14 +182,28 @@ impl<S: Server> Manager<S> {
         }
         slots.retain(|slot| *slot < self.server.slots());
         let is_awaited = |p: &Progress| doubt.awaits_commits || p.end() == Some(End::Local);
-        let progress = |slot| Some(self.server.backend_state(slot).progress()).filter(is_awaited);
-        let awaited = slots.into_iter().map(|slot| (slot, progress(slot)));
+        let progress = |slot| {
+            let progress = (self.server.backend_state(slot)).progress_for(doubt.is_advisory);
+            progress.filter(is_awaited)
+        };
+        // A request that its session has given up may still be granted, and then be in the way.
+        let mut asking = self.server.with_table(|t| self.prefetch.abandoned(t));
+        asking.extend(
+            self.pending
+                .keys()
+                .filter(|slot| **slot < self.server.slots()),
+        );
+        let awaited = (slots.into_iter().map(|slot| (slot, progress(slot))))
+            .chain(asking.into_iter().map(|slot| (slot, None)));
         let owed = Owed {
             to,
             asker,
             doubt,
             awaited: awaited.collect(),
         };
+        // The asker has given up its earlier doubts.
+        let is_outdated = |o: &Owed| (o.to, o.asker) == (to, asker) && o.doubt.since < doubt.since;
+        self.refusals.owed.retain(|earlier| !is_outdated(earlier));
         self.refusals.owed.push(owed);
     }
 

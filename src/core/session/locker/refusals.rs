@@ -1,0 +1,72 @@
+//! NOWAIT, SKIP LOCKED and their kin meet no transaction that has ended
+//! (`src/core/locks/manager/refusals.rs`). This is the side of the session that asks.
+
+use super::Locker;
+use super::backend::{Awaited, Backend, Result};
+use super::state::Refusal;
+use crate::limits::NOWAIT_TIMEOUT_MIN;
+use crate::locks::key::Lock;
+use crate::locks::request::{Doubt, Question};
+use crate::mode::Release;
+use std::time::Duration;
+
+impl<B: Backend> Locker<B> {
+    /// How long a request that does not wait may still wait for ending holders.
+    pub(super) fn patience(&self) -> Option<Duration> {
+        let timeout = (self.0.lock_timeout()).filter(|_| self.0.refusal() == Some(Refusal::Tells));
+        timeout.map(|timeout| timeout.max(NOWAIT_TIMEOUT_MIN))
+    }
+
+    /// Called before the question with this number is sent, which does not wait for its locks.
+    pub(super) fn doubt(&self, number: u64, is_advisory: bool) {
+        let Some(refusal) = self.0.refusal().filter(|_| self.0.all_run(Release::V0_6)) else {
+            return;
+        };
+        let (news, awaits_commits) = (self.0.news(), refusal == Refusal::Tells);
+        let since = match awaits_commits {
+            true => number,
+            false => self.with(|s| {
+                s.first_skip.take_if(|(of, _)| *of != news);
+                s.first_skip.get_or_insert((news, number)).1
+            }),
+        };
+        let doubt = Doubt {
+            since,
+            seen: self.0.visible(),
+            awaits_commits,
+            is_advisory,
+        };
+        self.0.send(number, Question::Doubt { doubt });
+    }
+
+    /// Waits for the ending transactions of this member that have one of these locks from the
+    /// group. PostgreSQL would refuse the lock, although another member may show their commits
+    /// already.
+    pub async fn await_holders(&self, locks: &[Lock]) -> Result<(), B> {
+        if self.0.refusal() != Some(Refusal::Tells) {
+            return Ok(());
+        }
+        let slots = self.0.with_table(|table| {
+            let rivals = locks.iter().flat_map(|lock| {
+                let holders = table.holders(lock.key);
+                holders.filter_map(|(slot, mode)| mode.conflicts(lock.mode).then_some(slot))
+            });
+            rivals.collect()
+        });
+        let is_advisory = locks.iter().all(|lock| lock.key.space.is_advisory());
+        self.await_ending(slots, is_advisory).await
+    }
+
+    /// Waits for the transactions in these slots that are ending, and so release such a lock.
+    pub async fn await_ending(&self, slots: Vec<u32>, is_advisory: bool) -> Result<(), B> {
+        let others = slots.into_iter().filter(|slot| *slot != self.0.slot());
+        let states = others.map(|slot| self.0.backend_state(slot));
+        let all = Vec::from_iter(states.filter_map(|of| Some((of, of.progress_for(is_advisory)?))));
+        let have_ended = || !all.iter().any(|(of, before)| of.is_still_ending(*before));
+        if !have_ended() {
+            let look = || Ok(have_ended().then_some(()));
+            self.0.wait(Awaited::Ending, self.patience(), look).await?;
+        }
+        Ok(())
+    }
+}
