@@ -142,10 +142,17 @@ pub fn release_tag(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_release_tag(tag, mode, e) })
 }
 
+/// Whether [`hold`] may be called: the process runs a client's statement, and serves cancels.
+#[must_use]
+pub fn may_hold() -> bool {
+    // SAFETY: reads variables of this process.
+    unsafe { sys::pgr_shim_may_time_out() }
+}
+
 /// Locks a relation until the transaction ends at all levels, or [`release_held`] is called.
-/// Returns false if a wait has taken so many seconds, or `lock_timeout`.
-pub fn hold(relation: u32, mode: c_int, seconds: u32) -> Result<bool> {
-    let milliseconds = (seconds * 1000).cast_signed();
+/// Returns false if that has taken so long, or a wait has reached `lock_timeout`.
+pub fn hold(relation: u32, mode: c_int, longest: std::time::Duration) -> Result<bool> {
+    let milliseconds = c_int::try_from(longest.as_millis() + 1).unwrap_or(c_int::MAX);
     // SAFETY: in a transaction.
     guard::call(false, |out, e| unsafe {
         sys::pgr_shim_hold_relation(relation, mode, milliseconds, out, e)

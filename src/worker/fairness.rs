@@ -17,6 +17,7 @@ use pgr_core::limits::{
 };
 use pgr_core::writeset::table_mode::SHARE_ROW_EXCLUSIVE;
 use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 /// History of the session's transactions.
 #[derive(Clone, Copy, Default)]
@@ -110,7 +111,8 @@ pub fn outdated(relation: u32) {
 /// all writers.
 pub fn lock_outdated() -> Result<()> {
     let (mut outdated, id) = (OUTDATED.get(), transaction::local_id());
-    let may_write = transaction::is_serializable() && !transaction::is_read_only();
+    let may_write =
+        transaction::is_serializable() && !transaction::is_read_only() && locks::may_hold();
     if outdated.turns == 0 || outdated.locked == id || !may_write || !shmem::lock_state().is_on() {
         return Ok(());
     }
@@ -120,12 +122,14 @@ pub fn lock_outdated() -> Result<()> {
     // Lock in the order of OIDs, so that sessions which do this at the same time don't deadlock.
     outdated.tables.sort_unstable();
     let patience = UNASKED_LOCK_SECONDS << outdated.given_up.min(DOUBLINGS_MAX);
+    let end = Instant::now() + Duration::from_secs(patience.into());
     for oid in outdated.tables.into_iter().filter(|oid| *oid != 0) {
         // As for LOCK TABLE: a role that may only read a table can't keep its writers out.
         let may_lock = sys::ACL_UPDATE | sys::ACL_DELETE | sys::ACL_TRUNCATE | sys::ACL_MAINTAIN;
         if names::has_privilege(oid, may_lock)? {
             // The writer in its way may be the same client's.
-            if !locks::hold(oid, SHARE_ROW_EXCLUSIVE, patience)? {
+            let left = end.saturating_duration_since(Instant::now());
+            if !locks::hold(oid, SHARE_ROW_EXCLUSIVE, left)? {
                 return give_up();
             }
             unasked::note(oid, patience)?;

@@ -472,6 +472,7 @@ extern void pgr_shim_relation_tag(Oid database, Oid relation, LOCKTAG *out);
 extern int	pgr_shim_is_lock_free(Oid relation, LOCKMODE mode, bool *out, ErrorData **edata);
 extern int	pgr_shim_is_exclusive_awaited(bool *out, ErrorData **edata);
 extern int	pgr_shim_is_any_awaited(bool *out, ErrorData **edata);
+extern bool pgr_shim_may_time_out(void);
 extern int	pgr_shim_hold_relation(Oid relation, int mode, int milliseconds, bool *out, ErrorData **edata);
 extern int	pgr_shim_release_held_relation(Oid relation, int mode, bool *out, ErrorData **edata);
 

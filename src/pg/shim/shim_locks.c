@@ -10,7 +10,9 @@
 #include "storage/lock.h"
 #include "storage/lwlock.h"
 #include "storage/proc.h"
+#include "tcop/tcopprot.h"
 #include "utils/resowner.h"
+#include "utils/timeout.h"
 
 /*
  * Copies this process's relation locks from the lock table, as far as there is
@@ -262,6 +264,16 @@ for_transaction(void (*function) (Oid, LOCKMODE), Oid relation, LOCKMODE mode)
 	PG_END_TRY();
 }
 
+/*
+ * Whether a timeout can end a wait, and its error be caught.  Transactions that
+ * deliver notifications or clean up at exit are no statement of a client.
+ */
+bool
+pgr_shim_may_time_out(void)
+{
+	return debug_query_string != NULL && INTERRUPTS_CAN_BE_PROCESSED() && !IsInParallelMode();
+}
+
 /* The subtransaction cleans up after a wait that has timed out. */
 static bool
 hold(Oid relation, LOCKMODE mode, int milliseconds)
@@ -270,19 +282,24 @@ hold(Oid relation, LOCKMODE mode, int milliseconds)
 	ResourceOwner owner = CurrentResourceOwner;
 	int			timeout = LockTimeout;
 	bool		exit_on_error = ExitOnAnyError;
+	bool		had_it = CheckRelationOidLockedByMe(relation, mode, false);
 	ErrorData  *volatile error = NULL;
 
 	BeginInternalSubTransaction(NULL);
-	LockTimeout = timeout > 0 ? Min(timeout, milliseconds) : milliseconds;
+	/* One timer covers the waits on all members.  A longer lock_timeout would replace it. */
+	LockTimeout = timeout < milliseconds ? timeout : 0;
 	ExitOnAnyError = false;
 	PG_TRY();
 	{
+		enable_timeout_after(LOCK_TIMEOUT, milliseconds);
 		for_transaction(LockRelationOid, relation, mode);
 		/* The timeout may have come with the lock. */
+		disable_timeout(LOCK_TIMEOUT, true);
 		CHECK_FOR_INTERRUPTS();
 	}
 	PG_CATCH();
 	{
+		disable_timeout(LOCK_TIMEOUT, false);
 		MemoryContextSwitchTo(memory);
 		error = CopyErrorData();
 		FlushErrorState();
@@ -296,9 +313,13 @@ hold(Oid relation, LOCKMODE mode, int milliseconds)
 		RollbackAndReleaseCurrentSubTransaction();
 	MemoryContextSwitchTo(memory);
 	CurrentResourceOwner = owner;
-	if (error != NULL && error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
+	if (error == NULL)
+		return true;
+	if (!had_it && CheckRelationOidLockedByMe(relation, mode, false))
+		for_transaction(UnlockRelationOid, relation, mode);
+	if (error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
 		ReThrowError(error);
-	return CheckRelationOidLockedByMe(relation, mode, false);
+	return false;
 }
 
 int

@@ -3,7 +3,8 @@
 use super::{TABLE, Waiting, code, fails, number, run, session, three, whole};
 use pgr_core::limits::LOSSES_BEFORE_LOCKS;
 use postgres::Client;
-use support::{TestGroup, group_with_local_locks};
+use postgres::fallible_iterator::FallibleIterator;
+use support::{TIMEOUT, TestGroup, group_with_local_locks};
 
 const LOG: &str = "CREATE TABLE log (v int8)";
 const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
@@ -125,7 +126,7 @@ fn a_holder_that_is_idle_or_waits_gives_up_the_locks_that_it_has_not_asked_for()
 
 /// A session of member 1 whose next transaction locks `t`.
 fn loser(group: &TestGroup) -> Client {
-    let mut reader = group.client(1);
+    let mut reader = session(group, 1, "CREATE TEMP TABLE own (); LISTEN news");
     for _ in 0..LOSSES_BEFORE_LOCKS {
         run(&mut reader, COPY);
         group.execute(2, &format!("{BEGIN}; {CHANGE}; COMMIT"));
@@ -145,6 +146,29 @@ fn a_session_does_not_wait_for_ever_for_a_lock_that_it_has_not_asked_for() {
         run(&mut reader, COPY);
         group.execute(2, "BEGIN; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; COMMIT");
         run(&mut reader, "COMMIT");
+        run(&mut writer, "ROLLBACK");
+    }
+}
+
+#[test]
+fn notifications_and_the_exit_of_a_session_lock_no_table() {
+    let group = three("outdated-internal", &format!("{TABLE} {LOG}"));
+    for member in [1, 3] {
+        let mut reader = loser(&group);
+        run(
+            &mut reader,
+            "SET default_transaction_isolation = serializable",
+        );
+        let mut writer = session(&group, member, &format!("BEGIN; {CHANGE}"));
+        group.execute(1, "NOTIFY news");
+        let mut notifications = reader.notifications();
+        let first = notifications.timeout_iter(TIMEOUT).next();
+        assert!(first.expect("a session").is_some());
+        drop(notifications);
+        run(&mut reader, "SHOW port");
+        drop(reader);
+        let left = "SELECT count(*) FROM pg_class WHERE relname = 'own'";
+        group.await_own(&group.servers[0], left, 0);
         run(&mut writer, "ROLLBACK");
     }
 }
