@@ -405,7 +405,7 @@ impl Session {
         self.has_jobs = lock_state.mode().maintains_all_members();
         self.trespassed = RowUse::of((choose(c.rng, false), c.machine.visible()))
             .filter(|_| c.rng.per_mille(c.habits.trespassing));
-        let is_bulk = c.rng.per_mille(30);
+        let is_bulk = c.rng.per_mille(30) && !c.habits.elects;
         let count = if is_bulk { 16 } else { c.rng.between(1, 4) };
         self.plan = (0..count).map(|_| choose(c.rng, is_bulk)).collect();
         if c.habits.elects {
