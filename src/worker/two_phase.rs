@@ -89,12 +89,14 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
     }
     let user = two_phase::user();
     // Its id must stay open after its turn.
-    if group_xid::is_on() {
-        group_xid::number()?;
+    let take_id = || group_xid::is_on().then(group_xid::number).transpose();
+    // Nothing would end these before the decision. Writers must not pass during a round trip.
+    if locks::unasked::are_held() {
+        take_id()?;
+        locks::unasked::release()?;
     }
-    // Nothing would end them before the decision. Writers get their turn as late as possible.
-    locks::unasked::release()?;
     let listed = [prepare::list_locks()?, advisory, locks::turns::locks()].concat();
+    take_id()?;
     let owner = role_names::hold(user)?;
     owner
         .iter()

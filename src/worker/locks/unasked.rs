@@ -43,6 +43,12 @@ extern "C" fn look() {
     }
 }
 
+/// Whether the transaction has any.
+#[must_use]
+pub fn are_held() -> bool {
+    PATIENCE.load(Relaxed) != 0
+}
+
 /// Whether the locks are to be given up.
 #[must_use]
 pub fn is_due() -> bool {
