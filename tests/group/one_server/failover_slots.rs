@@ -231,7 +231,9 @@ fn creation_fails_as_a_whole_and_names_the_member_that_objects() {
         &CREATE.replace("test_decoding", "unknown"),
         "42501",
     );
-    run(&mut two, "SELECT pg_create_physical_replication_slot('s')");
+    // The first objection ends the statement, so member 2 may still be at its own attempt.
+    let physical = "SELECT pg_create_physical_replication_slot('s')";
+    wait_for(TIMEOUT, || two.batch_execute(physical).ok()).expect("the name is free again");
     let error = one.batch_execute(CREATE).expect_err("the name is taken");
     let error = error.as_db_error().expect("of the server");
     assert_eq!(error.code().code(), "42710");
