@@ -35,7 +35,7 @@ use summary::{Scope, Summary};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Config {
     /// Limit for the retained history: GIDs above the floor and their entries, counted together.
-    /// The summary has at most as many entries.
+    /// The summary has at most as many entries, and a sixteenth more for single rows.
     pub keys_max: usize,
 }
 
@@ -342,7 +342,9 @@ impl Certifier {
             let next = self.floor.next();
             if let Some(summary) = &mut self.summary {
                 let by = (next, self.history.origin(next));
-                (self.history.entries_after(self.floor)).for_each(|entry| summary.add(entry, by));
+                for entry in self.history.entries_after(self.floor) {
+                    summary.add(entry, by, self.config.keys_max);
+                }
                 summary.bound(self.config.keys_max);
             }
             self.floor = next;

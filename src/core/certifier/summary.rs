@@ -2,9 +2,10 @@
 //! transactions may still need them.
 //!
 //! An entry of a relation's key, of a catalog's key in a schema change, or of a reference to an
-//! object in a catalog, stays as it is. All other entries of one relation and slot are merged. A
-//! key is compared with both kinds, so the choice between them decides only how precise a verdict
-//! is.
+//! object in a catalog, stays as it is. The others are those of rows. If these become too many,
+//! the entries of the relations and slots that have the most are merged, and so are their later
+//! ones. A key is compared with all kinds, so the choice between them decides only how precise a
+//! verdict is.
 
 use super::index::Slot;
 use crate::changeset::{Key, LockMode};
@@ -18,6 +19,8 @@ use std::collections::BTreeMap;
 pub(super) const UNKNOWN_RELATION: u32 = u32::MAX;
 /// Stands for the hashes of all merged entries.
 const MERGED: u64 = 0;
+/// The entries of single rows are at most one in so many of those that a summary may have.
+const ROWS_SHARE: usize = 16;
 
 /// What the scopes of a changeset's keys depend on.
 #[derive(Clone, Copy, Debug, Default)]
@@ -83,21 +86,31 @@ pub(super) struct Found {
     pub origin: Option<MemberId>,
 }
 
+type Entries = BTreeMap<((Scope, u64), Slot), (Gid, MemberId)>;
+
 /// It covers all entries between its own floor and that of the certifier.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Summary {
     floor: Gid,
-    entries: BTreeMap<((Scope, u64), Slot), (Gid, MemberId)>,
+    /// Those that stay exact, and the merged ones.
+    entries: Entries,
+    /// Those that may be merged, and are not yet.
+    rows: Entries,
 }
 
-fields!(Summary { floor, entries });
+fields!(Summary {
+    floor,
+    entries,
+    rows
+});
 
 impl Summary {
     /// A summary that knows nothing up to this GID.
     pub(super) fn new(floor: Gid) -> Summary {
         Summary {
             floor,
-            entries: BTreeMap::new(),
+            entries: Entries::new(),
+            rows: Entries::new(),
         }
     }
 
@@ -110,16 +123,46 @@ impl Summary {
     pub(super) fn clear(&mut self, floor: Gid) {
         self.floor = self.floor.max(floor);
         self.entries.clear();
+        self.rows.clear();
     }
 
-    /// Takes an entry over. GIDs must not fall.
-    pub(super) fn add(&mut self, (hash, slot, scope): (u64, Slot, Scope), by: (Gid, MemberId)) {
+    /// Takes an entry over. GIDs must not fall. `most` is that of [`Summary::bound`].
+    pub(super) fn add(&mut self, entry: (u64, Slot, Scope), by: (Gid, MemberId), most: usize) {
+        let (hash, slot, scope) = entry;
         if scope == Scope::UNKNOWN {
             self.clear(by.0);
-        } else if by.0 > self.floor {
-            let hash = if scope.is_exact() { hash } else { MERGED };
+        } else if by.0 <= self.floor {
+            // No window that can be checked includes it.
+        } else if scope.is_exact() {
             self.entries.insert(((scope, hash), slot), by);
+        } else if let Some(merged) = self.entries.get_mut(&((scope, MERGED), slot)) {
+            *merged = by;
+        } else {
+            self.rows.insert(((scope, hash), slot), by);
+            if self.rows.len() > most / ROWS_SHARE {
+                self.merge_half();
+            }
         }
+    }
+
+    /// Merges at least half of the entries of rows, in as few relations and slots as possible.
+    fn merge_half(&mut self) {
+        let mut groups = BTreeMap::new();
+        for (&((scope, _), slot), &by) in &self.rows {
+            let (count, last) = groups.entry((scope, slot)).or_insert((0_usize, by));
+            (*count, *last) = (*count + 1, by.max(*last));
+        }
+        let mut groups = Vec::from_iter(groups);
+        groups.sort_unstable_by_key(|&(group, (count, _))| (count, group));
+        let mut left = self.rows.len();
+        while left > self.rows.len() / 2
+            && let Some(((scope, slot), (count, last))) = groups.pop()
+        {
+            self.entries.insert(((scope, MERGED), slot), last);
+            left -= count;
+        }
+        let is_merged = |scope, slot| self.entries.contains_key(&((scope, MERGED), slot));
+        (self.rows).retain(|&((scope, _), slot), _| !is_merged(scope, slot));
     }
 
     /// Drops the older half of the entries if there are more than `most`.
@@ -129,6 +172,7 @@ impl Summary {
             let middle = gids.len() / 2;
             let floor = self.floor.max(*gids.select_nth_unstable(middle).1);
             self.entries.retain(|_, (gid, _)| *gid > floor);
+            self.rows.retain(|_, (gid, _)| *gid > floor);
             self.floor = floor;
         }
     }
@@ -136,17 +180,20 @@ impl Summary {
     /// The entries that may be of this key. That of a relation is never merged.
     pub(super) fn find(&self, source: Source, key: &Key) -> impl Iterator<Item = Found> {
         let scope = Scope::of(source, key);
-        let exact = (scope.with(true), key.hash);
-        let merged = (key.flags & KEY_RELATION == 0).then_some((scope.with(false), MERGED));
-        let slots = |place| {
-            self.entries
-                .range((place, Slot::FIRST)..=(place, Slot::LAST))
-        };
-        let all = [exact].into_iter().chain(merged).flat_map(slots);
-        all.map(|(&((scope, _), slot), &(gid, origin))| Found {
-            slot,
-            gid,
-            origin: scope.is_exact().then_some(origin),
+        let (exact, of_rows) = (scope.with(true), scope.with(false));
+        let places = [
+            (&self.entries, (exact, key.hash), true),
+            (&self.rows, (of_rows, key.hash), true),
+            (&self.entries, (of_rows, MERGED), false),
+        ];
+        let count = if key.flags & KEY_RELATION == 0 { 3 } else { 1 };
+        (places.into_iter().take(count)).flat_map(|(entries, place, is_same_key)| {
+            let slots = entries.range((place, Slot::FIRST)..=(place, Slot::LAST));
+            slots.map(move |(&(_, slot), &(gid, origin))| Found {
+                slot,
+                gid,
+                origin: is_same_key.then_some(origin),
+            })
         })
     }
 }

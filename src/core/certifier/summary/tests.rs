@@ -88,6 +88,25 @@ fn an_old_key_fails_only_for_what_was_done_in_its_place() {
 }
 
 #[test]
+fn a_busy_table_does_not_blur_the_rows_of_a_quiet_one() {
+    let mut certifier = certifier(160);
+    let locked = |number| [key(QUIET, number, LockMode::Update, KEY_LOCK_ONLY, 0)];
+    for number in 1..=3 {
+        assert!(passes(certify(&mut certifier, ROWS, &locked(number))));
+    }
+    flood(&mut certifier);
+    let lost = Verdict::Conflict {
+        relation: QUIET,
+        gid: Gid(2),
+        origin: ONE,
+    };
+    assert_eq!(certify(&mut certifier, ROWS, &locked(2)), lost);
+    assert!(passes(certify(&mut certifier, ROWS, &locked(4))));
+    let rows = certifier.summary.as_ref().map(|summary| summary.rows.len());
+    assert_eq!(rows, Some(3));
+}
+
+#[test]
 fn nothing_is_known_of_the_time_before_the_summary() {
     let mut certifier = Certifier::new(Config { keys_max: 20 });
     flood(&mut certifier);
@@ -149,8 +168,11 @@ proptest! {
     })]
 
     #[test]
-    fn no_conflict_is_missed_or_invented(steps in prop::collection::vec(changesets(), 300)) {
-        let config = Config { keys_max: 30 };
+    fn no_conflict_is_missed_or_invented(
+        steps in prop::collection::vec(changesets(), 300),
+        keys_max in 15..50_usize,
+    ) {
+        let config = Config { keys_max };
         let (mut bounded, mut oracle) = (certifier(config.keys_max), certifier(1 << 20));
         for (source, mut keys, horizon_age) in steps {
             let last = bounded.last_gid().0;
