@@ -17,42 +17,28 @@
 use super::locality::{self, Locality};
 use super::relation::is_catalog;
 use super::scope::{self, Scope};
+use super::state;
 use super::transaction;
 use crate::pg::catalog::Row;
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::Object;
-use crate::pg::transaction::{current_command, local_id};
+use crate::pg::transaction::current_command;
 use crate::pg::{backend, shmem, sys};
 use crate::process::{channel, left};
 use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::ids::Oid;
 use pgr_core::mode::Release;
-use std::cell::Cell;
-
-/// The local id of a transaction, and the number of one of its commands.
-type Command = (u32, u32);
-
-thread_local! {
-    /// The last command that has changed an object which only this member has.
-    static LOCAL: Cell<Option<Command>> = const { Cell::new(None) };
-    /// The last step, and the size of the changeset with it.
-    static LAST: Cell<Option<(SchemaStep<'static>, usize)>> = const { Cell::new(None) };
-}
-
-fn command() -> Option<Command> {
-    Some((local_id(), current_command()))
-}
 
 /// Notes that the command changes an object which only this member has. What it invalidates for
 /// that, such as the parent of a temporary table, is no news to others.
 pub(super) fn changes_local_object() {
-    LOCAL.set(command());
+    state::with(|t| t.local_command = Some(current_command()));
 }
 
-/// Called when a transaction or a subtransaction has ended, and the last step may be gone.
+/// Called when a subtransaction was rolled back, and the last step may be gone.
 pub(super) fn forget() {
-    LAST.set(None);
+    state::with(|t| t.invalidation = None);
 }
 
 fn is_sent() -> bool {
@@ -64,7 +50,7 @@ fn is_sent() -> bool {
             !backend::is_helper()
                 && !channel::in_maintenance()
                 && !left::has(backend::database())
-                && LOCAL.get() != command()
+                && state::with(|t| t.local_command) != Some(current_command())
                 && shmem::group().all_run(Release::V0_2)
         }
     }
@@ -72,9 +58,10 @@ fn is_sent() -> bool {
 
 fn send(step: SchemaStep<'static>) -> Result<()> {
     // A trigger may invalidate the same for each row.
-    if is_sent() && LAST.get() != Some((step, transaction::bytes())) {
+    if is_sent() && state::with(|t| t.invalidation) != Some((step, transaction::bytes())) {
         transaction::invalidation(step)?;
-        LAST.set(Some((step, transaction::bytes())));
+        let last = Some((step, transaction::bytes()));
+        state::with(|t| t.invalidation = last);
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 pub mod catalog;
 pub mod catalog_locks;
 pub mod change;
+pub mod ending;
 pub mod entries;
 pub mod evaluate;
 pub mod frozen;
@@ -27,6 +28,7 @@ mod scratch;
 pub mod search;
 pub mod serializable;
 pub mod server_objects;
+mod state;
 pub mod subscription;
 pub mod table_lock;
 pub mod transaction;

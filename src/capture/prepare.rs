@@ -26,10 +26,10 @@ use std::collections::BTreeSet;
 
 /// The last field of the advisory lock that stands for a row which a prepared transaction has
 /// locked and not written. Helpers know no such row, but only its key.
-const LOCKED_ROW: u16 = 9800;
+const LOCKED_ROW: u16 = sys::PGR_MARK_LOCKED_ROW as u16;
 /// The last field of the advisory lock by which sessions wait for a prepared transaction whose GID
 /// they know.
-const PREPARED_GID: u16 = 9802;
+const PREPARED_GID: u16 = sys::PGR_MARK_GID as u16;
 
 /// Lists the locks that all members are to hold for the transaction, and adds keys for those of
 /// relations. Refuses what helpers can't prepare.

@@ -8,7 +8,8 @@
 use super::relation::{self, Kind, Relation};
 use super::scratch::{whole, with_scratch};
 use super::search::{self, Sought};
-use super::serializable::{self, Snapshot, with};
+use super::serializable::{self, with};
+use super::state::Snapshot;
 use super::transaction as captured;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::relation::{self as pg_relation, Handle, Tuple};

@@ -1,19 +1,14 @@
 //! Hashes of the rows that a transaction has replaced or deleted. Members compare their sums
 //! (`shmem/row_hashes.rs`).
 
+use super::state;
 use crate::pg::guard::Result;
 use crate::pg::tuple::Row;
 use crate::pg::{guc, heap, shmem};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::row::hash::{self, MULTIPLIER};
 use pgr_core::row::layout::Attrs;
-use pgr_core::shmem::row_hashes::{GROUPS, Sums, group_of};
-use std::cell::Cell;
-
-thread_local! {
-    /// Changes of the current transaction.
-    static SUMS: [Cell<u64>; GROUPS] = const { [const { Cell::new(0) }; GROUPS] };
-}
+use pgr_core::shmem::row_hashes::{Sums, group_of};
 
 /// Whether changes of this table count.
 fn counts(relation: u32) -> bool {
@@ -43,9 +38,9 @@ pub fn hash<'a>(
 
 /// Counts a row that was replaced or deleted, by its hash.
 pub fn replaced(relation: u32, hash: u64) {
-    SUMS.with(|sums| {
-        let sum = &sums[group_of(relation)];
-        sum.set(sum.get().wrapping_add(hash));
+    state::with(|t| {
+        let sum = &mut t.sums[group_of(relation)];
+        *sum = sum.wrapping_add(hash);
     });
 }
 
@@ -58,12 +53,12 @@ pub fn inserted(relation: u32, rows: usize) {
 
 /// Changes so far.
 pub fn sums() -> Sums {
-    SUMS.with(|sums| std::array::from_fn(|i| sums[i].get()))
+    state::with(|t| t.sums)
 }
 
 /// Goes back to earlier changes after a rollback.
 pub fn reset(earlier: Sums) {
-    SUMS.with(|sums| sums.iter().zip(earlier).for_each(|(sum, was)| sum.set(was)));
+    state::with(|t| t.sums = earlier);
 }
 
 /// Called in a critical section when it is the transaction's turn to become visible.

@@ -76,7 +76,6 @@ pub fn subtransaction_aborted() {
 pub fn transaction_ended() {
     STATE.with(|state| state.borrow_mut().take());
     locality::forget();
-    invalidation::forget();
 }
 
 /// Must be called before a change of the schema is captured. If no statement has announced one, it

@@ -1,6 +1,7 @@
 //! The snapshot and the read set of a SERIALIZABLE transaction, and what they allow it to do.
 //! `read.rs` fills the read set.
 
+use super::state::{self, Snapshot};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem, transaction};
 use crate::process::membership;
@@ -8,45 +9,21 @@ use pgr_core::changeset::Key;
 use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
 use pgr_core::writeset::read_set::ReadSet;
-use std::cell::{Cell, RefCell};
-use std::mem::ManuallyDrop;
-
-/// How the current transaction's snapshot was taken.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Snapshot {
-    /// The transaction is not SERIALIZABLE, or predicate.c serves it.
-    Other,
-    /// The GID that the snapshot shows is known, and reads are recorded.
-    Tracked,
-    /// The snapshot is that of another transaction.
-    Imported,
-    /// The transaction is read-only. Its snapshot alone gives it a place in the order. It may still
-    /// notify.
-    ReadOnly,
-}
-
-thread_local! {
-    static SNAPSHOT: Cell<Snapshot> = const { Cell::new(Snapshot::Other) };
-    /// Borrowed only while no PostgreSQL code runs.
-    static READS: ManuallyDrop<RefCell<Option<ReadSet>>> =
-        const { ManuallyDrop::new(RefCell::new(None)) };
-}
 
 /// Notes a snapshot under which no reads are recorded.
 pub(super) fn set_snapshot(snapshot: Snapshot) {
-    SNAPSHOT.set(snapshot);
+    state::with(|t| t.snapshot = snapshot);
 }
 
 /// Begins to record reads under a snapshot that shows `snapshot_gid`.
 pub(super) fn track(snapshot_gid: Gid) {
-    READS.with(|reads| *reads.borrow_mut() = Some(ReadSet::new(snapshot_gid)));
-    SNAPSHOT.set(Snapshot::Tracked);
+    state::with(|t| (t.snapshot, t.reads) = (Snapshot::Tracked, Some(ReadSet::new(snapshot_gid))));
     backend::set_reads(true);
 }
 
 /// Whether reads of the current transaction are recorded.
 pub fn is_tracked() -> bool {
-    SNAPSHOT.get() == Snapshot::Tracked
+    state::with(|t| t.snapshot) == Snapshot::Tracked
 }
 
 /// Whether SERIALIZABLE transactions ignore the rows that this one writes, as on one server.
@@ -56,17 +33,15 @@ pub fn is_plain() -> bool {
         && shmem::group().all_run(Release::V0_4)
 }
 
-/// Forgets all reads when the transaction ends.
-pub fn discard() {
-    SNAPSHOT.set(Snapshot::Other);
-    READS.with(|reads| *reads.borrow_mut() = None);
+/// Stops recording when the transaction ends.
+pub(super) fn transaction_ended() {
     backend::set_reads(false);
     backend::set_unread(0);
 }
 
 /// Lets the transaction be certified by its writes alone, as at REPEATABLE READ.
 pub(super) fn ignore() {
-    READS.with(|reads| *reads.borrow_mut() = None);
+    state::with(|t| t.reads = None);
 }
 
 /// Ends any foreign-key check that was under way when a subtransaction was rolled back. Its reads
@@ -78,27 +53,22 @@ pub fn subtransaction_aborted() {
 /// Returns [`keys`], and forgets them.
 pub fn take() -> Vec<Key> {
     let keys = keys();
-    READS.with(|reads| reads.take());
+    ignore();
     keys
 }
 
 /// The keys of everything that was read.
 pub fn keys() -> Vec<Key> {
-    READS.with(|reads| {
-        reads
-            .borrow()
-            .as_ref()
-            .map_or_else(Vec::new, |r| r.keys().collect())
-    })
+    with(|reads| reads.keys().collect()).unwrap_or_default()
 }
 
 pub(super) fn with<T>(f: impl FnOnce(&mut ReadSet) -> T) -> Option<T> {
-    READS.with(|reads| reads.borrow_mut().as_mut().map(f))
+    state::with(|t| t.reads.as_mut().map(f))
 }
 
 /// Called before the transaction changes or locks anything.
 pub fn check_snapshot() -> Result<()> {
-    if SNAPSHOT.get() == Snapshot::Imported {
+    if state::with(|t| t.snapshot) == Snapshot::Imported {
         return Err(PgError::new(
             "0A000",
             "cannot write or lock rows in a SERIALIZABLE transaction with an imported snapshot in a replicated database",
@@ -123,7 +93,10 @@ pub fn check_alone() -> Result<()> {
 
 /// Called at COMMIT if there is a group.
 pub fn check_grouped() -> Result<()> {
-    let known = matches!(SNAPSHOT.get(), Snapshot::Tracked | Snapshot::ReadOnly);
+    let known = matches!(
+        state::with(|t| t.snapshot),
+        Snapshot::Tracked | Snapshot::ReadOnly
+    );
     if transaction::is_serializable() && !known && transaction::has_snapshot() {
         return Err(moved());
     }

@@ -1,7 +1,7 @@
 //! The changeset of the current transaction, which is built in the memory of its process.
 
 use super::relation::Relation;
-use super::{row_hashes, serializable, trigger};
+use super::{row_hashes, serializable};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::CATALOG;
 use crate::pg::{guc, shmem, transaction};
@@ -18,7 +18,7 @@ use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, Oid};
 use pgr_core::limits::{CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX, POOL_BLOCK_BYTES};
 use pgr_core::session::savepoints::{KeyStamp, KeyTruncations, Savepoints};
-use pgr_core::shmem::row_hashes::{GROUPS, Sums};
+use pgr_core::shmem::row_hashes::Sums;
 use pgr_core::shmem::{Class, horizon};
 use pgr_core::writeset::hash::{Digest, KeyHash, What};
 use pgr_core::writeset::table_mode;
@@ -523,8 +523,6 @@ pub fn discard() {
         state.builder.take()
     });
     drop(builder);
-    row_hashes::reset([0; GROUPS]);
-    trigger::set_redone(false);
 }
 
 /// Gives the changes of a released subtransaction to its parent.

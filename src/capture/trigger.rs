@@ -1,23 +1,17 @@
 //! Triggers of a session that also fire where its transaction is applied. Their changes of unlogged
 //! tables need not be in the changeset.
 
+use super::state;
 use crate::pg::guard::PgError;
-use std::cell::Cell;
-
-thread_local! {
-    /// The trigger that runs now also fires if a helper commits the transaction in its session's
-    /// place.
-    static REDONE: Cell<bool> = const { Cell::new(false) };
-}
 
 /// Whether current changes are repeated if a helper commits the transaction in its session's place.
 pub fn is_redone() -> bool {
-    REDONE.get()
+    state::with(|t| t.is_redone)
 }
 
 /// Sets what [`is_redone`] returns, and returns the old value.
 pub fn set_redone(redone: bool) -> bool {
-    REDONE.replace(redone)
+    state::with(|t| std::mem::replace(&mut t.is_redone, redone))
 }
 
 /// The error for a trigger that a helper fires and that tries to change replicated data.

@@ -33,7 +33,7 @@ pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
 /// `pg_current_snapshot()`: `xmin`, `xmax`, and the ids that are running.
 pub fn snapshot() -> Result<Vec<u64>> {
     let mut snapshot = LOG.snapshot(&copy::active_snapshot())?;
-    // A ROLLBACK does not wait for its message.
+    // Without fresh reads, a ROLLBACK does not wait for its message.
     let rolled_back = group_xid::rolled_back();
     snapshot
         .running
@@ -51,7 +51,7 @@ pub fn snapshot() -> Result<Vec<u64>> {
 pub fn status(number: Number) -> Result<Option<&'static CStr>> {
     let is_late = number > LOG.head()?.last || LOG.state(number)?.is_undecided();
     if is_late && group_xid::opened() != Some(number) && membership::is_member() {
-        // A ROLLBACK does not wait for its message. Those of this member come before the barrier.
+        // A ROLLBACK may not have waited. The messages of this member come before the barrier.
         if let Some(gid) = barrier::ask(|ticket| ToCoordinator::OrderBarrier { ticket })? {
             barrier::await_visible(gid)?;
         }

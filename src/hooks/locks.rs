@@ -57,6 +57,11 @@ extern "C" fn pgr_do_aborts() {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_goes_on() {
+    boundary_nofail(crate::worker::locks::goes_on);
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_lock_statement(begins: bool) {
     boundary_nofail(|| catalogs::lock_statement(begins));
 }

@@ -1,7 +1,7 @@
 //! Callbacks for the end of transactions and of the process. Every process of a server in a group
 //! has them.
 
-use crate::capture::{schema, scope, serializable, transaction as captured, unlogged};
+use crate::capture::{ending, scope, transaction as captured};
 use crate::commands::exports;
 use crate::member::collations;
 use crate::member::resync::own_data;
@@ -13,6 +13,7 @@ use crate::worker::large;
 use crate::worker::locks::locker::LOCKER;
 use crate::worker::locks::{self};
 use crate::worker::{self, fragments, fresh, victim};
+use pgr_core::locks::lock_state::End;
 use pgr_core::session::phase::Phase;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -57,11 +58,8 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
                 // They are sent. Sessions must not wait while this process removes old files.
                 fresh::end_invalidations();
             }
-            captured::discard();
-            schema::transaction_ended();
-            crate::capture::frozen::transaction_ended();
+            ending::transaction_ended();
             collations::transaction_ended();
-            unlogged::forget(0);
             // SAFETY: a variable of this process.
             if event == sys::XACT_EVENT_COMMIT || unsafe { sys::pgr_replayed } {
                 scope::committed();
@@ -69,7 +67,6 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
                 scope::reset();
             }
             fragments::end();
-            serializable::discard();
             worker::ended();
             exports::end();
             membership::leave_group();
@@ -89,12 +86,7 @@ extern "C" fn on_subxact(
             locks::subtransaction_committed(ended, parent);
         }
         sys::SUBXACT_EVENT_ABORT_SUB => {
-            captured::subtransaction_aborted(ended);
-            schema::subtransaction_aborted();
-            crate::capture::frozen::subtransaction_aborted();
-            scope::subtransaction_aborted(ended);
-            unlogged::forget(ended);
-            serializable::subtransaction_aborted();
+            ending::subtransaction_aborted(ended);
             victim::subtransaction_aborted();
             worker::ahead::subtransaction_aborted(ended);
             // A guess has taken no lock of the group, and must not cost a round trip.
@@ -116,8 +108,13 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
         if !channel::is_attached() {
             return;
         }
-        if channel::phase() == Phase::Multicast {
-            LOCKER.resign();
+        match channel::phase() {
+            Phase::Multicast => LOCKER.resign(),
+            Phase::Open => {
+                locks::refusals::begin_end(End::Local);
+                worker::group_xid::ended();
+            }
+            _ => {}
         }
         exports::end();
         fresh::end_invalidations();

@@ -320,11 +320,15 @@ pub fn cancel(pid: i32, key: &[u8]) -> Result<()> {
     })
 }
 
-/// Has the one periodic signal handler of this process called, or with `None` no longer.
-pub fn call_every(handler: extern "C" fn(), interval: Option<Duration>) -> Result<()> {
+/// Has a timer of this process call a signal handler again and again, or with `None` no longer.
+pub fn call_every(
+    timer: sys::PgrTimer,
+    handler: extern "C" fn(),
+    interval: Option<Duration>,
+) -> Result<()> {
     let milliseconds = interval.map_or(0, |interval| interval.as_millis() as c_int);
     // SAFETY: a timer of this process.
-    guard::call0(|e| unsafe { sys::pgr_shim_call_every(Some(handler), milliseconds, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_call_every(timer, Some(handler), milliseconds, e) })
 }
 
 /// Ends the session with a FATAL error, as a failure of the server would.

@@ -450,6 +450,13 @@ pub fn enable_loans() -> bool {
     unsafe { sys::replication_enable_loans }
 }
 
+/// Whether `replication_omitted_guess` allows this form of guess.
+#[must_use]
+pub fn guesses(form: sys::PgrGuessForm) -> bool {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::replication_omitted_guess }.cast_unsigned() != form
+}
+
 /// `replication_max_helpers`.
 #[must_use]
 pub fn max_helpers() -> u32 {

@@ -167,10 +167,3 @@ pub fn release_held(relation: u32, mode: c_int) -> Result<bool> {
         sys::pgr_shim_release_held_relation(relation, mode, out, e)
     })
 }
-
-/// Has a signal handler look at such locks again and again, or no longer.
-pub fn look_every(handler: extern "C" fn(), interval: Option<std::time::Duration>) -> Result<()> {
-    let milliseconds = interval.map_or(0, |interval| interval.as_millis() as c_int);
-    // SAFETY: a timer of this process.
-    guard::call0(|e| unsafe { sys::pgr_shim_look_every(Some(handler), milliseconds, e) })
-}

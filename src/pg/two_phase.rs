@@ -47,9 +47,8 @@ pub fn has_any() -> bool {
 /// prepares it. `None` for other objects.
 #[must_use]
 pub fn unpinned_mark(tag: sys::LOCKTAG) -> Option<sys::LOCKTAG> {
-    const UNPINNED: u16 = 9803;
     (u32::from(tag.locktag_type) == sys::LOCKTAG_RELATION).then_some(sys::LOCKTAG {
-        locktag_field4: UNPINNED,
+        locktag_field4: sys::PGR_MARK_UNPINNED as u16,
         locktag_type: sys::LOCKTAG_ADVISORY as u8,
         locktag_lockmethodid: sys::USER_LOCKMETHOD as u8,
         ..tag

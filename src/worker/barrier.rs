@@ -1,6 +1,7 @@
 //! Barriers in the total order, and the wait until this member shows a GID.
 
 use super::errors::closed;
+use super::state;
 use crate::pg::guard::Result;
 use crate::pg::guc::Reads;
 use crate::pg::{shmem, sys};
@@ -10,15 +11,10 @@ use pgr_core::changeset::LockMode;
 use pgr_core::ids::Gid;
 use pgr_core::shmem::clock::since_boot;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
-use std::cell::Cell;
 
 /// The tickets of this file's requests count on from here. Those of transactions are lower, so the
 /// answers can't be confused.
 const WAITS: u64 = 1 << 63;
-
-thread_local! {
-    static LAST_WAIT: Cell<u64> = const { Cell::new(WAITS) };
-}
 
 /// Waits until this member shows everything that the group has committed by now.
 pub fn catch_up() -> Result<()> {
@@ -173,6 +169,8 @@ pub(super) fn await_shown(gid: Gid) -> bool {
 }
 
 fn next_wait() -> u64 {
-    LAST_WAIT.set(LAST_WAIT.get() + 1);
-    LAST_WAIT.get()
+    state::session(|s| {
+        s.waits += 1;
+        WAITS + s.waits
+    })
 }

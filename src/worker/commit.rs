@@ -4,6 +4,7 @@ use super::errors::{self, applied_already, busy, closed, serialization};
 use super::locks::locker::LOCKER;
 use super::locks::{self as group_locks, refusals};
 use super::outgoing::{self, count_sent, finish, has_group, has_timed_out, header};
+use super::state;
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
     last_commit, outcome, reservation, retry, sequence, trips,
@@ -34,17 +35,8 @@ use pgr_core::shmem::Chain;
 use pgr_core::shmem::conflicts::Kind;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use pgr_core::shmem::trips::Purpose;
-use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
-
-thread_local! {
-    /// GID of this session's transaction that a helper commits.
-    static REPLACED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// Whether the transaction in `REPLACED` had effects on the session, which the helper's commit
-    /// lacks.
-    static LOCAL_LOST: Cell<bool> = const { Cell::new(false) };
-}
 
 /// The last step of a transaction that may fail. Returns true if the transaction commits now,
 /// because its turn has come or it needs none. Returns false if its local work must be rolled back,
@@ -209,8 +201,7 @@ fn await_disk() -> Result<()> {
 /// commit is certain.
 pub fn replay_wait() -> Result<()> {
     replorigin::restore();
-    let gid = REPLACED.replace(Gid::ZERO);
-    let local_lost = LOCAL_LOST.take();
+    let (gid, local_lost) = state::completion(|c| std::mem::take(&mut c.replaced));
     if !barrier::await_own_commit(gid) {
         let message = "the transaction is committed, but this server may not show it yet";
         elog::log(sys::WARNING, message);
@@ -460,8 +451,7 @@ fn wait_turn(commit: Commit, sent: &Sent, local_effects: bool, prepares: bool) -
 
 /// Records that a helper commits this transaction, which must be rolled back here.
 fn replaced(gid: Gid, local_effects: bool, relation: u32) {
-    REPLACED.set(gid);
-    LOCAL_LOST.set(local_effects);
+    state::completion(|c| c.replaced = (gid, local_effects));
     shmem::count_conflict(relation, Kind::Replay);
     channel::abandon();
 }

@@ -4,6 +4,7 @@
 use super::barrier::{self, ask, await_shown, await_visible_unless, catch_up};
 use super::errors::serialization;
 use super::locks::session;
+use super::state;
 use super::{abort_request, fairness, fresh, reservation, retry};
 use crate::capture::change;
 use crate::capture::scope::{self, Scope};
@@ -18,7 +19,6 @@ use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::clock;
 use pgr_core::shmem::imsg::message::ToCoordinator;
-use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -27,17 +27,6 @@ use std::time::{Duration, Instant};
 const INDEX_TIMEOUT: Duration = Duration::from_secs(10);
 
 const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
-
-thread_local! {
-    /// The count of news when the session has last waited for the group.
-    static FRESH_AT: Cell<u64> = const { Cell::new(0) };
-    /// GID of this session's commit that must become visible on all members.
-    static AWAITED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// GID of this session's commit that statements on all members must see.
-    static UNACKNOWLEDGED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// If the session must pause after its commit, the time at which that commit was sent.
-    static PAUSES: Cell<Option<Instant>> = const { Cell::new(None) };
-}
 
 /// Called before LOCK TABLE and some kinds of SET. PostgreSQL takes no snapshot for them, but they
 /// must wait as if it did, because they look up names. Besides, a table lock that is taken before
@@ -123,7 +112,7 @@ pub fn before_later_snapshot() -> Result<()> {
 fn waits_again(reads: Reads) -> bool {
     // Helpers wait for maintenance, and for a transaction that is ordered.
     let may_wait = reads != Reads::Eventual
-        && scope::current() == Scope::Open
+        && scope::current() != Scope::Local
         && channel::phase() == Phase::Open
         && !transaction::in_vacuum()
         && !(channel::is_attached() && channel::in_maintenance())
@@ -133,7 +122,7 @@ fn waits_again(reads: Reads) -> bool {
             && shmem::lock_state()
                 .fresh_from(clock::since_boot())
                 .is_some()
-            || news::count() != FRESH_AT.get() && !query::checks_foreign_key())
+            || news::count() != state::session(|s| s.fresh_at) && !query::checks_foreign_key())
 }
 
 /// Waits until this member shows what the group has acknowledged, as far as `reads` asks for that.
@@ -154,7 +143,7 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
     fresh::note(gid.is_some());
     let gid = gid.filter(lacks);
     query::set_waited(gid.map_or(Ok(true), await_for_statement)?);
-    FRESH_AT.set(news);
+    state::session(|s| s.fresh_at = news);
     fresh::await_invalidations()
 }
 
@@ -237,19 +226,19 @@ pub fn before_subscription(start: u64) -> Result<()> {
 
 /// Makes the session wait after its commit until `gid` is visible on all members.
 pub fn await_visible_everywhere(gid: Gid) {
-    AWAITED.set(gid);
+    state::completion(|c| c.awaited = gid);
     backend::set_awaits_shown(true);
 }
 
 /// Makes the session wait after its commit until statements on all members see `gid`.
 pub fn await_acknowledged(gid: Gid) {
-    UNACKNOWLEDGED.set(gid);
+    state::completion(|c| c.unacknowledged = gid);
     backend::set_awaits_shown(true);
 }
 
 /// Makes the session pause after its commit, because a member falls behind.
 pub fn pause_after_commit(began: Instant) {
-    PAUSES.set(Some(began));
+    state::completion(|c| c.pauses = Some(began));
     backend::set_awaits_shown(true);
 }
 
@@ -274,11 +263,11 @@ fn pause(longest: Duration) {
 /// this function raises no error.
 pub fn after_commit() {
     backend::set_awaits_shown(false);
-    if let Some(began) = PAUSES.take() {
+    if let Some(began) = state::completion(|c| c.pauses.take()) {
         pause(lag_bound::longest_pause(began.elapsed()));
     }
-    let gid = AWAITED.replace(Gid::ZERO);
-    if fresh::await_commit(UNACKNOWLEDGED.replace(Gid::ZERO))
+    let gid = state::completion(|c| std::mem::take(&mut c.awaited));
+    if fresh::await_commit(state::completion(|c| std::mem::take(&mut c.unacknowledged)))
         && (gid == Gid::ZERO || await_shown(gid))
     {
         return;

@@ -1,21 +1,16 @@
 //! Each member stores its rows in other places. So a client that splits a table by `ctid` over
 //! several connections loses rows, unless all of them lead to one member.
 
+use super::state;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, relation, snapshots};
-use std::cell::Cell;
 use std::ffi::CStr;
 
 const HINT: &CStr = c"Keep all connections of this client on one member. Port 5433 of the load balancer of Postgres-R does that.";
 
-thread_local! {
-    /// The session has had its warning about samples.
-    static KNOWS_OF_SAMPLES: Cell<bool> = const { Cell::new(false) };
-}
-
 /// Called when TABLESAMPLE with REPEATABLE is planned for a replicated table. Warns once.
 pub fn warn_of_sample() -> Result<()> {
-    if KNOWS_OF_SAMPLES.replace(true) {
+    if state::session(|s| std::mem::replace(&mut s.knows_of_samples, true)) {
         return Ok(());
     }
     elog::warn(

@@ -7,6 +7,7 @@
 
 use super::locks::locker::LOCKER;
 use super::locks::{self, ask};
+use super::state;
 use super::{detached, errors, fragments, fresh, group_xid, outgoing};
 use crate::capture::transaction::{self as captured, Extent};
 use crate::capture::{prepare, serializable, trigger};
@@ -18,15 +19,7 @@ use pgr_core::certifier::pins::PinStep;
 use pgr_core::locks::directory::Claim;
 use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
-use std::cell::Cell;
 use std::sync::atomic::Ordering;
-
-thread_local! {
-    /// Id of the transaction whose keys the group may have pinned.
-    static SENT: Cell<Option<u64>> = const { Cell::new(None) };
-    /// Once they are pinned, what the changeset is to say about its locks.
-    static HELD: Cell<Option<Option<Claim>>> = const { Cell::new(None) };
-}
 
 /// Called before a foreign table is changed.
 pub fn before_write(name: &str) -> Result<()> {
@@ -75,7 +68,7 @@ pub fn hold() -> Result<()> {
     // Helpers may need the locks that have no keys.
     prepare::give_back(&relations)?;
     let xid = transaction::xid()?;
-    SENT.set(Some(xid));
+    state::transaction(|t| t.pinning = Some(xid));
     let gid = detached::send_step(&PinStep::Hold { xid }, &keys, claim)?.verdict()?;
     ask::await_grant(gid.ok_or_else(errors::closed)?)?;
     // This member has learned by now of a successor that has taken over before that GID.
@@ -85,25 +78,24 @@ pub fn hold() -> Result<()> {
     slot()
         .stays_ticket
         .store(channel::ticket(), Ordering::Relaxed);
-    HELD.set(Some(claim));
+    state::transaction(|t| t.pinned = Some(claim));
     Ok(())
 }
 
 /// The claim of a transaction whose keys are pinned.
 pub fn held() -> Option<Option<Claim>> {
-    HELD.get()
+    state::transaction(|t| t.pinned)
 }
 
 /// Records that its changeset has passed, which ends the pins.
 pub fn used() {
-    SENT.set(None);
+    state::transaction(|t| t.pinning = None);
 }
 
 /// Called at the end of a transaction. Pins that this can't release end after a while.
 pub fn ended() {
     two_phase::set_writes_foreign(false);
-    HELD.set(None);
-    if let Some(xid) = SENT.take() {
+    if let Some(xid) = state::transaction(|t| t.pinning) {
         let _ = detached::send_step(&PinStep::Release { xid }, &[], None);
     }
 }

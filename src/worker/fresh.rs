@@ -2,6 +2,7 @@
 //! waits for the members that have one (`src/core/locks/manager/promises.rs`).
 
 use super::locks::ask;
+use super::state;
 use super::trips;
 use crate::pg::guard::Result;
 use crate::pg::guc::{self, Reads};
@@ -17,8 +18,6 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 thread_local! {
-    /// Whether the session was told that it may read old data, and has read nothing fresh since.
-    static IS_WARNED: Cell<bool> = const { Cell::new(false) };
     /// The GID whose invalidations this helper has announced, or 0.
     static ANNOUNCED: Cell<u64> = const { Cell::new(0) };
 }
@@ -44,10 +43,15 @@ pub fn is_awaited() -> bool {
         && (guc::reads() != Reads::Eventual || guc::consistent_after())
 }
 
+/// Returns whether the session was warned before.
+fn set_warned(is_warned: bool) -> bool {
+    state::session(|s| std::mem::replace(&mut s.is_warned, is_warned))
+}
+
 /// Notes whether the current statement sees all acknowledged commits. If it may not, the client
 /// gets a WARNING, unless the previous statement was in the same case.
 pub fn note(is_fresh: bool) {
-    if !IS_WARNED.replace(!is_fresh) && !is_fresh {
+    if !set_warned(!is_fresh) && !is_fresh {
         let message = "this member can't tell what its replication group has committed, and may show old data";
         elog::log(sys::WARNING, message);
     }
@@ -56,7 +60,9 @@ pub fn note(is_fresh: bool) {
 /// Whether the current statement must not read replicated rows, because they may be old.
 #[must_use]
 pub fn refuses_rows() -> bool {
-    IS_WARNED.get() && shmem::lock_state().mode().refuses_stale_reads() && reads() == Reads::Fresh
+    state::session(|s| s.is_warned)
+        && shmem::lock_state().mode().refuses_stale_reads()
+        && reads() == Reads::Fresh
 }
 
 /// Tells a session once that its server has left the group, unless it accepts old data.
@@ -64,7 +70,7 @@ pub fn warn_if_left() {
     if left::has(backend::database())
         && guc::reads() != Reads::Eventual
         && backend::is_client()
-        && !IS_WARNED.replace(true)
+        && !set_warned(true)
     {
         elog::log(
             sys::WARNING,
@@ -141,6 +147,16 @@ pub fn spread(gid: Gid) {
         let gives_up = || is_acknowledged(gid) || !channel::has_coordinator();
         ask::ask_quietly(Question::Spread { gid }, wait, gives_up);
     }
+}
+
+/// Waits until statements on all members see a GID that this member has delivered. It waits for no
+/// helper. Returns false if `wait` has given up.
+pub fn spread_delivered(gid: Gid, wait: Wait) -> bool {
+    // Even if the others have promised it, this member must do so, too.
+    ask::ask_quietly(Question::Spread { gid }, wait, || {
+        !channel::has_coordinator()
+    });
+    is_acknowledged(gid)
 }
 
 /// Called before a listener gets notifications. Its client may react by reading on any member, so

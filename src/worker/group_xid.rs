@@ -4,11 +4,13 @@
 //! needs its id before it commits *opens* a number by an ordered message. Its changeset closes that
 //! number, or else a message that ends it.
 
-use super::{barrier, detached, errors, trips};
+use super::state;
+use super::{barrier, detached, errors, fresh, trips};
 use crate::capture::transaction::{self as captured, Extent, Pending};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
-use crate::pg::{backend, guc, shmem, sys, transaction};
+use crate::pg::{backend, elog, guc, shmem, sys, transaction};
+use crate::process::wait::{RequiredState, Wait};
 use crate::process::{channel, membership};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::header::FLAG_GROUP_XID;
@@ -20,24 +22,12 @@ use pgr_core::xact_log::entry::State;
 use pgr_core::xact_log::id::Number;
 use pgr_core::xact_log::message::{self, Message, PREFIX};
 use pgr_core::xact_log::orphans::Hold;
-use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-thread_local! {
-    /// The number that the transaction has opened or asked for. Other processes read a copy of this
-    /// in the process's slot in shared memory.
-    static HOLD: Cell<Hold> = const { Cell::new(Hold::Nothing) };
-    /// Whether the group has ordered the commit that closes the transaction's number.
-    static IS_DECIDED: Cell<bool> = const { Cell::new(false) };
-    /// The number of the session's last transaction that had opened one, and was rolled back before
-    /// it sent a changeset.
-    static ROLLED_BACK: Cell<Option<Number>> = const { Cell::new(None) };
-    /// Whether the group may commit the transaction, whatever this process does.
-    static IS_SENT: Cell<bool> = const { Cell::new(false) };
-    /// The local id of the last transaction that has read the group's default, and that default.
-    static DEFAULT: Cell<(u32, bool)> = const { Cell::new((0, false)) };
-}
+/// Longest wait of a rollback for the other members. Its transaction still has its locks, so a
+/// helper may be waiting for it, and the total order for that helper.
+const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The setting `replication_group_xids`, or else the default of the group.
 #[must_use]
@@ -48,11 +38,13 @@ pub fn is_wanted() -> bool {
 /// The group's default for `replication_group_xids`. It is read once per transaction, because a
 /// transaction in which it changed would have two ids.
 fn is_default() -> bool {
-    let (transaction, (of, _)) = (transaction::local_id(), DEFAULT.get());
-    if transaction == 0 || transaction != of {
-        DEFAULT.set((transaction, shmem::lock_state().mode().has_group_xids()));
-    }
-    DEFAULT.get().1
+    let transaction = transaction::local_id();
+    state::session(|s| {
+        if transaction == 0 || transaction != s.group_xids_default.0 {
+            s.group_xids_default = (transaction, shmem::lock_state().mode().has_group_xids());
+        }
+        s.group_xids_default.1
+    })
 }
 
 /// Whether this session sees group ids, and gives one to its transactions.
@@ -67,14 +59,14 @@ pub fn is_on() -> bool {
 }
 
 fn hold(hold: Hold) {
-    HOLD.set(hold);
+    state::transaction(|t| t.number = hold);
     channel::slot().group_xid.store(hold.to_bits(), SeqCst);
 }
 
 /// The number that the transaction has opened, if any.
 #[must_use]
 pub fn opened() -> Option<Number> {
-    match HOLD.get() {
+    match state::transaction(|t| t.number) {
         Hold::Exactly(number) => Some(number),
         _ => None,
     }
@@ -83,7 +75,7 @@ pub fn opened() -> Option<Number> {
 /// The last number that the session has given up, and that can't commit.
 #[must_use]
 pub fn rolled_back() -> Option<Number> {
-    ROLLED_BACK.get()
+    state::session(|s| s.rolled_back)
 }
 
 /// The number of the transaction. The first call takes a round trip.
@@ -157,7 +149,7 @@ pub fn message() -> Option<Message> {
 
 /// Adds the number that the transaction has opened to its changeset.
 pub fn add_to(pending: &mut Pending) -> Result<()> {
-    IS_SENT.set(true);
+    state::transaction(|t| t.is_sent = true);
     opened().map_or(Ok(()), |number| {
         pending.add_message(PREFIX, &Message::Own { number }.encoded(), key(number))
     })
@@ -184,7 +176,7 @@ pub fn check() -> Result<()> {
 
 /// Called when the changeset has passed.
 pub fn passed() {
-    IS_DECIDED.set(true);
+    state::transaction(|t| t.is_decided = true);
 }
 
 /// Called at the COMMIT of a transaction without a changeset.
@@ -193,7 +185,7 @@ pub fn commit_empty() -> Result<()> {
         return Ok(());
     };
     let _held = backend::HeldInterrupts::new();
-    IS_SENT.set(true);
+    state::transaction(|t| t.is_sent = true);
     let (commits, numbers, since) = (true, vec![number], Instant::now());
     let gid = send(&Message::End { commits, numbers })?.verdict()?;
     let gid = gid.ok_or_else(errors::closed)?;
@@ -207,19 +199,54 @@ pub fn commit_empty() -> Result<()> {
     Ok(())
 }
 
-/// Called at the end of a transaction. Tells the group that an opened number was rolled back,
-/// unless its commit is ordered. If that message can't be sent, the number is ended later as an
-/// orphan (`src/core/xact_log/orphans.rs`).
+/// Called at the end of a transaction, before its locks end. Tells the group that an opened number
+/// was rolled back, unless its commit is ordered. If that message can't be sent, the number is
+/// ended later as an orphan (`src/core/xact_log/orphans.rs`).
 pub fn ended() {
-    if let Some(number) = opened().filter(|_| !IS_DECIDED.get() && channel::is_attached()) {
+    let (number, is_sent, is_decided) = state::transaction(|t| (t.number, t.is_sent, t.is_decided));
+    if let Hold::Exactly(number) = number {
+        if !is_sent {
+            state::session(|s| s.rolled_back = Some(number));
+        }
         let (commits, numbers) = (false, vec![number]);
-        let _ = send(&Message::End { commits, numbers });
+        if !is_decided
+            && channel::is_attached()
+            && let Ok(sent) = send(&Message::End { commits, numbers })
+        {
+            await_rollback(&sent);
+        }
     }
-    if !IS_SENT.take() && opened().is_some() {
-        ROLLED_BACK.set(opened());
-    }
-    IS_DECIDED.set(false);
-    if HOLD.get() != Hold::Nothing {
+    if number != Hold::Nothing {
         hold(Hold::Nothing);
+    }
+}
+
+/// Waits until no new snapshot on any member lists the transaction as running. A transaction that
+/// a helper has aborted is in that helper's way, and so does not wait.
+fn await_rollback(sent: &detached::Sent) {
+    if !fresh::is_awaited() || state::transaction(|t| t.doomed != 0) {
+        return;
+    }
+    let since = Instant::now();
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
+        .while_member(RequiredState::Online)
+        .at_most(ROLLBACK_TIMEOUT)
+        .or_interrupt();
+    let verdict = || match channel::has_coordinator() {
+        true => sent.ordered().transpose().map(Result::ok),
+        false => Some(None),
+    };
+    // If the message fails certification, the group has ended the number before.
+    let is_done = wait.find_quietly(verdict).is_some_and(|gid| {
+        gid.is_none_or(|gid| {
+            trips::note(Purpose::Commit, 1, since);
+            fresh::spread_delivered(gid, wait)
+        })
+    });
+    if !is_done && shmem::group().is_online() && !backend::is_exiting() {
+        elog::log(
+            sys::WARNING,
+            "the transaction is rolled back, but some members of the replication group may still show it as running",
+        );
     }
 }

@@ -27,6 +27,7 @@ pub mod retry;
 pub mod roles;
 pub mod sequence;
 pub mod singleton;
+mod state;
 pub mod trips;
 pub mod two_phase;
 pub mod unlogged;
@@ -35,12 +36,11 @@ pub mod xids;
 
 /// Called when a transaction has ended at all levels.
 pub fn ended() {
-    victim::ended();
     foreign::ended();
     group_xid::ended();
     locks::transaction_ended();
-    sequence::transaction_ended();
     reservation::ended();
     fairness::ended();
+    state::transaction_ended();
     crate::process::channel::release();
 }

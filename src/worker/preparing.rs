@@ -9,24 +9,15 @@
 //! the stand-in as in the lost transaction. So there is no stand-in if that transaction had changed
 //! settings or catalogs.
 
+use super::state;
 use crate::pg::backend;
 use crate::pg::guard::Result;
-use std::cell::Cell;
 use std::ffi::c_int;
 use std::time::{Duration, Instant};
 
 /// How long an abort waits for the end of a message that prepares. Parse analysis may wait for a
 /// lock, or run a user's function.
 const ABORT_DELAY_MAX: Duration = Duration::from_millis(100);
-
-thread_local! {
-    /// Whether an empty block can stand in for the one that lost last.
-    static REPLACEABLE: Cell<bool> = const { Cell::new(false) };
-    /// Whether the current transaction block is an empty one that stands in for a lost one.
-    static STANDS_IN: Cell<bool> = const { Cell::new(false) };
-    /// Since when an abort waits for the end of the current message.
-    static DELAYED_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
-}
 
 /// Called before a Parse message is served, and before each further message as long as the client's
 /// batch has only prepared statements.
@@ -39,8 +30,8 @@ pub fn before_message(kind: c_int, body: &[u8]) -> Result<()> {
         _ => false,
     };
     backend::set_preparing(analyses);
-    if analyses && backend::is_victim() && REPLACEABLE.get() {
-        STANDS_IN.set(true);
+    if analyses && backend::is_victim() && state::session(|s| s.loss.is_replaceable) {
+        state::message(|m| m.stands_in = true);
         backend::begin_stand_in()?;
         backend::set_victim(true);
         backend::set_untold(false);
@@ -51,12 +42,12 @@ pub fn before_message(kind: c_int, body: &[u8]) -> Result<()> {
 /// Called after each message as long as the client's batch has only prepared statements, also after
 /// an error.
 pub fn after_message() -> Result<()> {
-    DELAYED_SINCE.set(None);
+    state::message(|m| m.delayed_since = None);
     // The stand-in must be gone before any other message is read: it could commit.
-    if STANDS_IN.get() {
+    if state::message(|m| m.stands_in) {
         backend::abort_block()?;
         backend::set_victim(true);
-        STANDS_IN.set(false);
+        state::message(|m| m.stands_in = false);
     }
     if !backend::is_in_batch() {
         backend::set_preparing(false);
@@ -69,8 +60,7 @@ pub fn delays_abort() -> bool {
     if !backend::is_preparing() {
         return false;
     }
-    let since = DELAYED_SINCE.get().unwrap_or_else(Instant::now);
-    DELAYED_SINCE.set(Some(since));
+    let since = state::message(|m| *m.delayed_since.get_or_insert_with(Instant::now));
     since.elapsed() < ABORT_DELAY_MAX
 }
 
@@ -78,6 +68,7 @@ pub fn delays_abort() -> bool {
 /// not lost against another one. Returns whether the client waits only for a statement to be
 /// prepared, so that it need not be told yet.
 pub fn before_abort(in_conflict: bool) -> bool {
-    REPLACEABLE.set(in_conflict && !backend::changed_environment());
-    REPLACEABLE.get() && backend::is_preparing()
+    let is_replaceable = in_conflict && !backend::changed_environment();
+    state::session(|s| s.loss.is_replaceable = is_replaceable);
+    is_replaceable && backend::is_preparing()
 }

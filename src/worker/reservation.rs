@@ -12,6 +12,7 @@
 //! 3. [`before_multicast`] and [`changeset_flags`], at COMMIT.
 //! 4. [`used`] when its changeset is ordered, and [`ended`] in any case.
 
+use super::state;
 use super::{barrier, fairness, fragments, retry};
 use crate::pg::guard::Result;
 use crate::pg::{rebuild, relation, shmem, transaction};
@@ -21,7 +22,6 @@ use pgr_core::ids::Gid;
 use pgr_core::limits::RESERVED_RELATIONS_MAX;
 use pgr_core::shmem::clock;
 use pgr_core::shmem::imsg::message::ToCoordinator;
-use std::cell::Cell;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -38,9 +38,8 @@ const QUIET: Duration = Duration::from_secs(1);
 /// between regions.
 const SMALL_PAGES: u32 = 128;
 
-thread_local! {
-    /// Whether the transaction may have a reservation that no changeset will end.
-    static HOLDS: Cell<bool> = const { Cell::new(false) };
+fn is_held() -> bool {
+    state::transaction(|t| t.has_reservation)
 }
 
 /// Called before a statement takes strong locks on these relations. Every change of another member
@@ -49,7 +48,7 @@ thread_local! {
 /// reservation.
 pub fn expect(relations: &[u32]) {
     let is_late = transaction::has_xid() && transaction::has_one_snapshot();
-    if !(relations.is_empty() || is_late || HOLDS.get() || shmem::lock_state().is_on()) {
+    if !(relations.is_empty() || is_late || is_held() || shmem::lock_state().is_on()) {
         fairness::expect_losses(relations);
     }
 }
@@ -102,7 +101,7 @@ pub fn ask() -> Result<Option<Gid>> {
     fragments::settle()?;
     await_in_step()?;
     let relations = fairness::take_turn();
-    HOLDS.set(true);
+    state::transaction(|t| t.has_reservation = true);
     barrier::ask(|ticket| ToCoordinator::Reserve {
         ticket,
         relations,
@@ -138,11 +137,11 @@ fn await_in_step() -> Result<()> {
 /// until the verdict. Waits until all that was ordered before the reservation is visible.
 pub fn before_multicast(relations: &[u32]) -> Result<()> {
     let mut wanted = [0; RESERVED_RELATIONS_MAX];
-    if HOLDS.get() || relations.is_empty() || relations.len() > wanted.len() {
+    if is_held() || relations.is_empty() || relations.len() > wanted.len() {
         return Ok(());
     }
     wanted[..relations.len()].copy_from_slice(relations);
-    HOLDS.set(true);
+    state::transaction(|t| t.has_reservation = true);
     let relations = wanted;
     // The transaction holds locks, so it does not wait.
     let answer = barrier::ask(|ticket| ToCoordinator::Reserve {
@@ -162,17 +161,17 @@ pub fn before_multicast(relations: &[u32]) -> Result<()> {
 
 /// The flags by which the changeset of this transaction ends its reservation, if it may have one.
 pub fn changeset_flags() -> u16 {
-    if HOLDS.get() { FLAG_RESERVED } else { 0 }
+    if is_held() { FLAG_RESERVED } else { 0 }
 }
 
 /// Records that the changeset was ordered, which ends the reservation.
 pub fn used() {
-    HOLDS.set(false);
+    state::transaction(|t| t.has_reservation = false);
 }
 
 /// Called at the end of a transaction.
 pub fn ended() {
-    if HOLDS.take() {
+    if is_held() {
         // If the queue is full, other members end the reservation after a while.
         let _ = channel::request(ToCoordinator::Release);
     }

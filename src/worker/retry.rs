@@ -18,7 +18,7 @@ use pgr_core::ids::Gid;
 use pgr_core::session::retry_buffer::{Batch, Kept};
 use pgr_core::shmem::conflicts::Kind;
 use pgr_core::shmem::imsg::message::ToCoordinator;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::ffi::CStr;
 use std::mem::ManuallyDrop;
 
@@ -37,22 +37,36 @@ struct Query {
     /// Where the query's answer begins in the output to the client.
     mark: OutputMark,
     tries: u32,
+    /// Relation in which its transaction has lost, and the cause.
+    lost: Option<(u32, Winner)>,
+    /// Local id of the transaction to which [`allow_once`] has granted a second run.
+    once: Option<u32>,
+    /// Whether it is in that second run now.
+    is_second: bool,
+    /// If it is run again: what `lost` was in its last attempt. It must wait for that.
+    awaited: Option<(u32, Winner)>,
+}
+
+impl Query {
+    const NONE: Query = Query {
+        messages: Batch::new(),
+        mark: OutputMark { sends: 0, end: 0 },
+        tries: 0,
+        lost: None,
+        once: None,
+        is_second: false,
+        awaited: None,
+    };
+
+    fn await_winner(&mut self, winner: Option<(u32, Winner)>) {
+        self.awaited = winner;
+        backend::set_awaits_winner(winner.is_some());
+    }
 }
 
 thread_local! {
-    static QUERY: ManuallyDrop<RefCell<Query>> = const {
-        let mark = OutputMark { sends: 0, end: 0 };
-        ManuallyDrop::new(RefCell::new(Query { messages: Batch::new(), mark, tries: 0 }))
-    };
-    /// Relation in which the current transaction has lost, and the cause.
-    static LOST: Cell<Option<(u32, Winner)>> = const { Cell::new(None) };
-    /// Local id of the transaction to which [`allow_once`] has granted a second run.
-    static ONCE: Cell<Option<u32>> = const { Cell::new(None) };
-    /// Whether the statement that `allow_once` has granted a second run is in that run now.
-    static IS_SECOND: Cell<bool> = const { Cell::new(false) };
-    /// For a transaction that is run again: the relation in which its last attempt has lost, and
-    /// the cause, which it must wait for.
-    static AWAITED: Cell<Option<(u32, Winner)>> = const { Cell::new(None) };
+    static QUERY: ManuallyDrop<RefCell<Query>> =
+        const { ManuallyDrop::new(RefCell::new(Query::NONE)) };
 }
 
 fn with<T>(f: impl FnOnce(&mut Query) -> T) -> T {
@@ -72,7 +86,7 @@ pub fn keep(kind: u8, body: &[u8]) {
             Kept::First => {
                 query.mark = query::mark();
                 query.tries = 0;
-                await_winner(None);
+                query.await_winner(None);
             }
             Kept::No | Kept::More => {}
             Kept::Spoilt => query::set_may_retry(false),
@@ -83,14 +97,18 @@ pub fn keep(kind: u8, body: &[u8]) {
 /// Called before a query runs. `single` means that it is a single statement whose only effects are
 /// those of its transaction.
 pub fn begin(single: bool) {
-    LOST.set(None);
+    with(|query| query.lost = None);
     query::set_may_retry(single && with(|query| query.messages.is_kept()));
 }
 
 /// Lets the simple query `text`, which is one statement and the whole transaction, run once more if
 /// it loses. Returns false if this is that second run, or if there can be none.
 pub fn allow_once(text: &CStr) -> bool {
-    if IS_SECOND.take() || query::in_block() || backend::is_in_batch() || !backend::is_client() {
+    if with(|query| std::mem::take(&mut query.is_second))
+        || query::in_block()
+        || backend::is_in_batch()
+        || !backend::is_client()
+    {
         return false;
     }
     let is_kept = with(|query| {
@@ -98,38 +116,37 @@ pub fn allow_once(text: &CStr) -> bool {
         query.messages.keep(b'Q', text.to_bytes_with_nul());
         query.messages.is_kept()
     });
-    LOST.set(None);
-    ONCE.set(is_kept.then(transaction::local_id));
+    with(|query| (query.lost, query.once) = (None, is_kept.then(transaction::local_id)));
     query::set_may_retry(is_kept);
     is_kept
 }
 
 /// Records that the current transaction has lost against a GID in a relation. The error follows.
 pub fn lost(relation: u32, gid: Gid) {
-    LOST.set(Some((relation, Winner::At(gid))));
+    with(|query| query.lost = Some((relation, Winner::At(gid))));
 }
 
 /// Records that the current transaction has changed a relation that another member has reserved.
 /// The error follows.
 pub fn refused(relation: u32) {
-    LOST.set(Some((relation, Winner::Holder)));
+    with(|query| query.lost = Some((relation, Winner::Holder)));
 }
 
 /// Called when an error was caught. Returns true if the query is run again instead.
 pub fn begin_retry() -> bool {
-    let Some((relation, winner)) = LOST.take() else {
+    let Some((relation, winner)) = with(|query| query.lost.take()) else {
         return false;
     };
     let again = with(|query| {
         // Before its commit, the statement of `allow_once` has sent nothing but notices.
-        let is_once = ONCE.take() == Some(transaction::local_id());
+        let is_once = query.once.take() == Some(transaction::local_id());
         let again = query::is_serialization_failure()
             && !backend::is_interrupted()
             && (is_once
                 || query.tries < guc::retries()
                     && transaction::is_read_committed()
                     && query::take_back(query.mark));
-        IS_SECOND.set(again && is_once);
+        query.is_second = again && is_once;
         if again {
             query.tries += 1;
             query.messages.rewind();
@@ -139,7 +156,7 @@ pub fn begin_retry() -> bool {
     if again {
         shmem::count_conflict(relation, Kind::Retry);
         query::set_repeats(true);
-        await_winner(Some((relation, winner)));
+        with(|query| query.await_winner(Some((relation, winner))));
     }
     again
 }
@@ -161,21 +178,16 @@ pub fn read_next(into: &mut Message) -> Result<()> {
     })
 }
 
-fn await_winner(winner: Option<(u32, Winner)>) {
-    AWAITED.set(winner);
-    backend::set_awaits_winner(winner.is_some());
-}
-
 /// Whether the transaction that begins is a retry.
 pub fn is_another() -> bool {
-    AWAITED.get().is_some()
+    with(|query| query.awaited.is_some())
 }
 
 /// GID that must be visible before the retry, so that it doesn't lose again. `None` if it can't be
 /// determined.
 pub fn winner() -> Result<Option<Gid>> {
-    let awaited = AWAITED.get();
-    await_winner(None);
+    let awaited = with(|query| query.awaited);
+    with(|query| query.await_winner(None));
     match awaited {
         None => Ok(None),
         Some((_, Winner::At(gid))) => Ok(Some(gid)),

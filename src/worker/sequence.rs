@@ -3,6 +3,7 @@
 use super::detached::{self, Sent};
 use super::locks::locker::{LOCKER, run};
 use super::locks::session;
+use super::state;
 use super::{barrier, consistency, errors, fresh, outcome, outgoing, trips};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::pg::group_locks::with_table;
@@ -30,9 +31,8 @@ use pgr_core::shmem::ranges::{Answer as Granted, Ranges, name};
 use pgr_core::shmem::trips::Purpose;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::KEY_BLIND;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::ffi::c_char;
-use std::mem::ManuallyDrop;
 use std::time::Instant;
 
 const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_SEQUENCE;
@@ -55,13 +55,6 @@ thread_local! {
     /// `DEMANDS_KEPT`. Two sequences with the same index replace each other.
     static DEMANDS: RefCell<[Option<(u32, Demand)>; DEMANDS_KEPT]> =
         const { RefCell::new([None; DEMANDS_KEPT]) };
-    /// The start of the last statement that has caught up with the group to read a sequence.
-    static CAUGHT_UP_IN: Cell<i64> = const { Cell::new(-1) };
-    /// Sequences for which the transaction has created new storage, even if that was rolled back
-    /// since.
-    static RESTARTED: ManuallyDrop<RefCell<Vec<u32>>> = const {
-        ManuallyDrop::new(RefCell::new(Vec::new()))
-    };
 }
 
 /// Returns the next value of an open permanent sequence.
@@ -212,9 +205,9 @@ fn ask_position(rel: Handle) -> Result<State> {
     // nextval returns before all members have applied its request for values. So the tuple here may
     // be out of date, and the statement catches up once.
     let statement = backend::statement_start();
-    if CAUGHT_UP_IN.get() != statement {
+    if state::session(|s| s.caught_up_in) != statement {
         barrier::catch_up()?;
-        CAUGHT_UP_IN.set(statement);
+        state::session(|s| s.caught_up_in = statement);
     }
     let tuple = sequence::read(rel)?;
     // A restart leaves the home's stock behind, and a parallel worker does not know whether its
@@ -335,10 +328,9 @@ pub fn created(rel: Handle) {
         return;
     }
     let oid = relation::oid(rel);
-    RESTARTED.with(|all| {
-        let mut all = all.borrow_mut();
-        if !all.contains(&oid) {
-            all.push(oid);
+    state::transaction(|t| {
+        if !t.restarted.contains(&oid) {
+            t.restarted.push(oid);
         }
     });
 }
@@ -346,7 +338,7 @@ pub fn created(rel: Handle) {
 /// Called before the commit. The transaction may have taken values of the restarted sequences, even
 /// in a savepoint that was rolled back.
 pub fn before_commit() -> Result<()> {
-    for oid in RESTARTED.with(|all| all.borrow().clone()) {
+    for oid in state::transaction(|t| t.restarted.clone()) {
         let Some(rel) = relation::open(oid, sys::AccessShareLock as i32)? else {
             continue;
         };
@@ -361,17 +353,10 @@ pub fn before_commit() -> Result<()> {
 /// Called when the transaction has passed certification with this GID. The member's ranges of
 /// restarted sequences become invalid.
 pub fn certified(gid: Gid) {
-    RESTARTED.with(|all| {
-        for oid in &*all.borrow() {
-            with_ranges(|ranges| ranges.forget(name(membership::number(), *oid), gid));
-            with_table(|table| table.stocks.set(Space(*oid, membership::number()), gid));
-        }
-    });
-}
-
-/// Called at the end of the transaction.
-pub fn transaction_ended() {
-    RESTARTED.with(|all| all.borrow_mut().clear());
+    for oid in state::transaction(|t| t.restarted.clone()) {
+        with_ranges(|ranges| ranges.forget(name(membership::number(), oid), gid));
+        with_table(|table| table.stocks.set(Space(oid, membership::number()), gid));
+    }
 }
 
 /// Takes a value from storage that only this session uses, or from a database without a group.

@@ -4,6 +4,7 @@
 //! turn every member prepares the transaction, and a helper then passes the turn. COMMIT PREPARED
 //! and ROLLBACK PREPARED are detached changesets, so any member can send them.
 
+use super::state;
 use super::{barrier, commit, detached, fresh, group_xid, last_commit, locks, outcome, outgoing};
 use crate::capture::{prepare, role_names, row_hashes, serializable, transaction as captured};
 use crate::pg::guard::{self, PgError, Result};
@@ -13,18 +14,11 @@ use crate::process::{channel, failover, membership, refused, xact_log};
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::changeset::header::{FLAG_LOCKS_LISTED, FLAG_PINS};
 use pgr_core::changeset::{Key, LockMode};
-use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
 use pgr_core::writeset::hash::{Digest, KeyHash, What};
 use pgr_core::writeset::key::KEY_BLIND;
-use std::cell::Cell;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering;
-
-thread_local! {
-    /// GID of the transaction that this session is preparing at its turn.
-    static PREPARING: Cell<Option<Gid>> = const { Cell::new(None) };
-}
 
 /// How PREPARE TRANSACTION goes on.
 #[derive(Clone, Copy)]
@@ -136,7 +130,7 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
     {
         Ok(entry) => {
             row_hashes::publish();
-            PREPARING.set(Some(certified.gid));
+            state::completion(|c| c.preparing = Some(certified.gid));
             two_phase::set_prepares(true);
             Ok(PrepareAction::Now(entry))
         }
@@ -154,7 +148,7 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
 /// Lets a helper prepare the transaction, if this session has failed to do so at its turn.
 pub fn hand_over() {
     two_phase::set_prepares(false);
-    if PREPARING.take().is_some() {
+    if state::completion(|c| c.preparing.take()).is_some() {
         channel::abandon();
     }
 }
@@ -162,7 +156,9 @@ pub fn hand_over() {
 /// Called when the transaction is prepared here. A helper then passes its turn.
 pub fn prepared() {
     two_phase::set_prepares(false);
-    let Some(gid) = PREPARING.take() else { return };
+    let Some(gid) = state::completion(|c| c.preparing.take()) else {
+        return;
+    };
     channel::leave_to_helper();
     // Sessions of other members meet the locks of their own member from this GID on.
     locks::objects::unlocked_all();

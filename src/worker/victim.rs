@@ -5,6 +5,7 @@
 //! already multicast.
 
 use super::errors::serialization;
+use super::state;
 use super::{abort_request, fairness, foreign, preparing, retry};
 use crate::capture::relation::described;
 use crate::pg::guard::{PgError, Result};
@@ -15,22 +16,8 @@ use crate::process::wait;
 use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::conflicts::Kind;
-use std::cell::{Cell, RefCell};
 use std::ffi::{c_char, c_int};
-use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
-
-thread_local! {
-    /// If the session was idle when it lost: DETAIL of the error for its next command or message,
-    /// with a final NUL byte.
-    static DETAIL: ManuallyDrop<RefCell<Vec<u8>>> =
-        const { ManuallyDrop::new(RefCell::new(Vec::new())) };
-    /// Local id of a transaction that must abort, until it has ended at all levels.
-    static DOOMED: Cell<u32> = const { Cell::new(0) };
-    /// Whether the transaction was aborted because it was idle while it kept too much of the group
-    /// log, and not because of a conflict.
-    static IDLE: Cell<bool> = const { Cell::new(false) };
-}
 
 /// Signal handler. The check follows when interrupts are served.
 pub fn handle_signal() {
@@ -46,7 +33,7 @@ pub fn serve() -> Result<()> {
         fairness::give_up_if_due()?;
     }
     let id = transaction::local_id();
-    if id == 0 || !abort_request::is_made() && DOOMED.get() != id {
+    if id == 0 || !abort_request::is_made() && doomed() != id {
         return Ok(());
     }
     if (channel::phase() != Phase::Open || foreign::held().is_some()) && !backend::is_helper() {
@@ -71,14 +58,17 @@ pub fn serve() -> Result<()> {
         abort_request::take();
         return Ok(());
     }
-    IDLE.set(for_log);
+    state::session(|s| s.loss.is_for_log = for_log);
     if !backend::is_idle() && (!backend::can_abort() || preparing::delays_abort()) {
         backend::want_interrupt();
         return Ok(());
     }
     let relation = slot().victim_relation.load(Ordering::Relaxed);
     let gid = Gid(slot().victim_gid.load(Ordering::Relaxed));
-    if DOOMED.replace(id) != id && !backend::is_helper() && !for_log {
+    if state::transaction(|t| std::mem::replace(&mut t.doomed, id)) != id
+        && !backend::is_helper()
+        && !for_log
+    {
         if gid == Gid::UNPLACED {
             fairness::refused();
         } else {
@@ -130,25 +120,25 @@ pub fn serve_in_copy(blocked: bool) -> Result<()> {
 /// Called after an inner level was rolled back. The outer levels of a transaction that must abort
 /// still hold locks.
 pub fn subtransaction_aborted() {
-    if DOOMED.get() != 0 && DOOMED.get() == transaction::local_id() {
+    if doomed() != 0 && doomed() == transaction::local_id() {
         backend::want_interrupt();
     }
 }
 
-/// Called when the transaction has ended at all levels.
-pub fn ended() {
-    DOOMED.set(0);
+fn doomed() -> u32 {
+    state::transaction(|t| t.doomed)
+}
+
+fn is_for_log() -> bool {
+    state::session(|s| s.loss.is_for_log)
 }
 
 /// DETAIL for commands of a failed transaction whose client doesn't know the reason yet. The
 /// pointer is valid until a call changes the text.
 pub fn detail() -> *const c_char {
-    DETAIL.with(|d| {
-        if d.borrow().is_empty() {
-            c"".as_ptr()
-        } else {
-            d.borrow().as_ptr().cast()
-        }
+    state::session(|s| match s.loss.detail.is_empty() {
+        true => c"".as_ptr(),
+        false => s.loss.detail.as_ptr().cast(),
     })
 }
 
@@ -179,7 +169,7 @@ pub fn tell_statement(ends: bool) -> Result<()> {
 
 fn told() -> Result<()> {
     backend::set_untold(false);
-    if IDLE.get() {
+    if is_for_log() {
         // The timeout for idle transactions is reported once. Afterwards the block is like any
         // other failed block.
         backend::set_victim(false);
@@ -189,8 +179,8 @@ fn told() -> Result<()> {
 
 /// The error for a session that was idle when it lost.
 pub fn lost() -> PgError {
-    let text = DETAIL.with(|d| String::from_utf8_lossy(&d.borrow()).into_owned());
-    let error = if IDLE.get() {
+    let text = state::session(|s| String::from_utf8_lossy(&s.loss.detail).into_owned());
+    let error = if is_for_log() {
         PgError::new(
             "53400",
             "transaction was aborted, for it was idle while it kept too much of the group's log",
@@ -205,11 +195,11 @@ pub fn lost() -> PgError {
 fn remember(detail: &str) {
     let mut text = detail.replace('\0', "?").into_bytes();
     text.push(0);
-    DETAIL.with(|d| *d.borrow_mut() = text);
+    state::session(|s| s.loss.detail = text);
 }
 
 fn describe() -> String {
-    if IDLE.get() {
+    if is_for_log() {
         return "The log is kept from the first change on that went ahead of COMMIT.".into();
     }
     let slot = slot();

@@ -21,6 +21,7 @@ pub use shared::share_group;
 
 use bytes::Bytes;
 use local_group::group::Beginning;
+use local_group::server::StopMode;
 use local_group::{LocalGroup, Server, UpOptions, status, verify};
 use pgr_core::coordinator::message::{self, Message};
 use pgr_core::gcs::egcs::disk::{Disk, FileDisk};
@@ -513,6 +514,14 @@ impl TestGroup {
         let server = self.member(number).expect("member");
         server.start(TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
         self.await_online(number);
+    }
+
+    /// Restarts a member with more lines in its configuration, and waits until it is online.
+    pub fn restart_with(&self, number: usize, lines: &str) {
+        let server = self.member(number).expect("member");
+        server.configure(lines).expect("configure");
+        server.stop(StopMode::Fast).expect("stop");
+        self.start(number);
     }
 
     /// Waits until a running member is open to clients.

@@ -32,6 +32,8 @@ pub struct SharedLockState {
     pub(super) leads: AtomicBool,
     /// Set by statements that rely on the lease, and reset at each tick.
     pub(super) has_readers: AtomicBool,
+    /// The version of the directory.
+    pub(super) version: AtomicU64,
     /// The token under which sessions take locks; 0 while they can take none.
     pub(super) fencing_token: AtomicU64,
     /// The last fencing token that has expired because no other member needs locks any more.
@@ -82,6 +84,7 @@ impl Default for SharedLockState {
             serves_all: AtomicBool::default(),
             leads: AtomicBool::default(),
             has_readers: AtomicBool::default(),
+            version: AtomicU64::default(),
             fencing_token: AtomicU64::default(),
             waived: AtomicU64::default(),
             resigned: AtomicU64::default(),
@@ -126,6 +129,12 @@ impl SharedLockState {
     #[must_use]
     pub fn serves_all(&self) -> bool {
         self.serves_all.load(Relaxed)
+    }
+
+    /// The version of the directory. It is no higher than that by which the next request is sent.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.version.load(SeqCst)
     }
 
     /// Whether this member was the leader at the last tick.

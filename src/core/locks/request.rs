@@ -203,6 +203,8 @@ pub enum Question {
     PutBack {
         /// The unused values.
         values: Values,
+        /// The version of the directory before they were drawn.
+        version: u64,
     },
     /// Has the session's further requests ask for a loan, too. There is no answer.
     Borrow {
@@ -235,7 +237,7 @@ variants!(Question {
     12 => Delegate { job },
     13 => Collect {},
     14 => Peek { space, last },
-    15 => PutBack { values },
+    15 => PutBack { values, version },
     16 => Borrow { space, is_sequence },
     17 => Return {},
     18 => Doubt { doubt },

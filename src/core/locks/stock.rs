@@ -391,6 +391,11 @@ impl Stocks<'_> {
         };
         cell.skip(used.map_or(cell.count, |used| used.min(cell.count)));
         (cell.epoch, cell.until) = (epoch, cell.until.max(visible));
+        // The predecessor may have shown all that it has handed out.
+        if from.is_some() {
+            let StockCell { stock, shown, .. } = self.whole_cell(space);
+            *shown = (stock.since, stock.next);
+        }
     }
 
     /// Ends the handing out of the sequences for which `has_moved` holds.

@@ -189,12 +189,15 @@ fn a_successor_goes_on_without_a_gap_only_if_it_is_told() {
     };
     home.take_over(TABLE, 1, Some(start), Gid(2));
     assert_eq!([(); 2].map(|()| home.next(TABLE, 1)), [Some(100), Some(98)]);
+    let unused = home.draw(TABLE, 1, 3);
     let cursor = home.hand_over(|_| true).pop();
     assert_eq!(home.next(TABLE, 1), None);
-    for (told, next) in [(cursor, Some(96)), (None, None)] {
+    for (told, next) in [(cursor, Some(90)), (None, None)] {
         let mut memory = stocked();
         let mut successor = memory.stocks();
         successor.take_over(TABLE, 2, told, Gid(2));
+        // Its predecessor may have shown them as used.
+        successor.put_back(unused, 2);
         assert_eq!(successor.next(TABLE, 2), next);
     }
 }

@@ -83,7 +83,7 @@ typedef struct PgrNode
 	bool		skips;			/* SKIP LOCKED */
 	bool		has_triggers;	/* such as those of foreign keys */
 	bool		takes_all;		/* a copy yields exactly its rows, in this member's own order */
-	bool		deletes;
+	CmdType		command;		/* CMD_SELECT if it only locks */
 	bool		may_stop;		/* before its limit is reached */
 	/* What the planner expects of its child. */
 	double		startup_cost;
@@ -92,6 +92,23 @@ typedef struct PgrNode
 	int			nserials;
 	PgrSerial	serials[4];
 } PgrNode;
+
+/* The timers of a process that repeat. */
+typedef enum PgrTimer
+{
+	PGR_TIMER_ADVISORY,
+	PGR_TIMER_UNASKED,
+	PGR_TIMERS,
+} PgrTimer;
+
+/* The last field of the advisory locks that a prepared transaction has as marks. */
+typedef enum PgrMark
+{
+	PGR_MARK_LOCKED_ROW = 9800, /* a row that it has locked and not written */
+	PGR_MARK_XID = 9801,		/* the group has prepared it */
+	PGR_MARK_GID = 9802,		/* sessions that know its GID wait for this */
+	PGR_MARK_UNPINNED = 9803,	/* a relation, if only its own server has prepared it */
+} PgrMark;
 
 /* A row that such a node will lock (CMD_SELECT), insert, update or delete. */
 typedef struct PgrTarget
@@ -850,8 +867,8 @@ extern Oid pgr_shim_user(void);
 
 /* shim_timer.c */
 extern int	pgr_shim_look_again_in(int milliseconds, ErrorData **edata);
-extern int	pgr_shim_look_every(void (*handler) (void), int milliseconds, ErrorData **edata);
-extern int	pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata);
+extern int	pgr_shim_call_every(PgrTimer which, void (*handler) (void), int milliseconds,
+								ErrorData **edata);
 
 /* shim_login.c */
 extern int	pgr_shim_login_is_monitor(bool *out, ErrorData **edata);

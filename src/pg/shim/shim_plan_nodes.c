@@ -279,6 +279,7 @@ pgr_update_lock_mode(EState *estate, ResultRelInfo *target)
 static bool
 describe_lock_rows(LockRowsState *state, PgrNode *node)
 {
+	node->command = CMD_SELECT;
 	node->locks_only = node->skips = true;
 	foreach_ptr(ExecAuxRowMark, mark, state->lr_arowMarks)
 	{
@@ -380,7 +381,7 @@ runs_user_code(const PgrNode *node)
 	ModifyTableState *state = castNode(ModifyTableState, node->state);
 
 	for (int i = 0; i < state->mt_nrels; i++)
-		if (table_runs_user_code(state->resultRelInfo[i].ri_RelationDesc, node->deletes) ||
+		if (table_runs_user_code(state->resultRelInfo[i].ri_RelationDesc, node->command == CMD_DELETE) ||
 			calls_user_code((Node *) state->resultRelInfo[i].ri_WithCheckOptions, NULL))
 			return true;
 	return plan_calls_user_code(&state->ps, NULL);
@@ -408,8 +409,8 @@ describe_modify_table(ModifyTableState *state, PgrNode *node)
 		node->tables = lappend_oid(node->tables, RelationGetRelid(table));
 		node->has_triggers |= table->trigdesc != NULL;
 	}
-	node->deletes = state->operation == CMD_DELETE;
-	node->takes_all = (node->deletes || state->operation == CMD_UPDATE) &&
+	node->command = state->operation;
+	node->takes_all = (state->operation == CMD_DELETE || state->operation == CMD_UPDATE) &&
 		state->ps.plan == state->ps.state->es_plannedstmt->planTree && !has_common_order(child) &&
 		!planstate_tree_walker(&state->ps, may_vary, NULL);
 	/* An upsert may wait for a row, whose new version could then be above a value drawn ahead. */

@@ -71,22 +71,12 @@ pgr_shim_look_again_in(int milliseconds, ErrorData **edata)
 
 /* Has a signal handler called again and again, or with 0 no longer. */
 int
-pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata)
+pgr_shim_call_every(PgrTimer which, void (*handler) (void), int milliseconds, ErrorData **edata)
 {
-	static Timer timer;
+	static Timer timers[PGR_TIMERS];
 
-	timer.handler = handler;
-	PGR_GUARD(edata, set_timer(&timer, milliseconds, true));
-}
-
-/* The same with a second timer. */
-int
-pgr_shim_look_every(void (*handler) (void), int milliseconds, ErrorData **edata)
-{
-	static Timer timer;
-
-	timer.handler = handler;
-	PGR_GUARD(edata, set_timer(&timer, milliseconds, true));
+	timers[which].handler = handler;
+	PGR_GUARD(edata, set_timer(&timers[which], milliseconds, true));
 }
 
 /* Has a signal handler called once, or with 0 not at all. */

@@ -54,7 +54,7 @@ mark_of(TransactionId xid)
 {
 	LOCKTAG		tag;
 
-	SET_LOCKTAG_ADVISORY(tag, InvalidOid, 0, xid, 9801);
+	SET_LOCKTAG_ADVISORY(tag, InvalidOid, 0, xid, PGR_MARK_XID);
 	return tag;
 }
 

@@ -8,7 +8,7 @@ use crate::capture::row_locks::{self, Use};
 use crate::pg::guard::Result;
 use crate::pg::names::{self, Name};
 use crate::pg::schema::Object;
-use crate::pg::{catalog, guess, relation, sys};
+use crate::pg::{catalog, guc, guess, relation, sys};
 use crate::process::membership;
 use crate::worker::locks::locker::{LOCKER, run};
 use crate::worker::locks::rows;
@@ -32,7 +32,7 @@ const SERIAL_TYPES: [&CStr; 6] = [
 
 /// `tables` are the existing ones that the statement locks, and whose owner the user is.
 pub(super) fn ask(statement: *mut sys::Node, tables: &[u32]) -> Result<()> {
-    if !LOCKER.prefetches() || !rows::waits() {
+    if !LOCKER.prefetches() || !rows::waits() || !guc::guesses(sys::PGR_GUESS_SCHEMA) {
         return Ok(());
     }
     // SAFETY: a node begins with its tag.

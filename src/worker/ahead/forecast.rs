@@ -9,7 +9,7 @@ use crate::pg::locks::Tentative;
 use crate::pg::plan_rows::{Query, Rows, Serial, TargetRow};
 use crate::pg::references::{self, Reference};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{guess, sys, transaction};
+use crate::pg::{guc, guess, sys, transaction};
 use crate::worker::locks::prefetch;
 use pgr_core::bounds;
 use pgr_core::changeset::LockMode;
@@ -368,7 +368,12 @@ impl Forecast {
     fn references(&mut self, rel: Handle, command: sys::CmdType) -> Result<Rc<[Path]>> {
         self.paths((relation::oid(rel), command), || {
             let mut all = references::of(rel)?;
-            all.retain(|reference| reference.command == command);
+            let form = |reference: &Reference| match command {
+                sys::CMD_DELETE => sys::PGR_GUESS_CASCADES,
+                _ if reference.is_deferred => sys::PGR_GUESS_DEFERRED,
+                _ => sys::PGR_GUESS_PARENTS,
+            };
+            all.retain(|reference| reference.command == command && guc::guesses(form(reference)));
             Ok(all)
         })
     }

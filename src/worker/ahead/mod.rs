@@ -20,9 +20,9 @@ use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Locks, Use};
 use crate::pg::group_locks::HeapRow;
 use crate::pg::guard::Result;
-use crate::pg::plan_rows::{self, Caller, Plan, Query};
+use crate::pg::plan_rows::{self, Caller, Node, Plan, Query};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{guess, sequence as pg_sequence, shmem, sys, transaction};
+use crate::pg::{guc, guess, sequence as pg_sequence, shmem, sys, transaction};
 use crate::process::membership;
 use forecast::Forecast;
 use node::NodeGuess;
@@ -161,6 +161,17 @@ fn is_one_borrowed_row(plan: Plan) -> bool {
     plan.table_of_one_row().is_some_and(is_borrowed)
 }
 
+fn is_guessed(node: &Node) -> bool {
+    match node.command {
+        sys::CMD_DELETE => guc::guesses(sys::PGR_GUESS_DELETE),
+        sys::CMD_MERGE => guc::guesses(sys::PGR_GUESS_MERGE),
+        sys::CMD_INSERT => guc::guesses(sys::PGR_GUESS_INSERT),
+        sys::CMD_SELECT if node.skips => guc::guesses(sys::PGR_GUESS_SKIP_LOCKED),
+        sys::CMD_SELECT => guc::guesses(sys::PGR_GUESS_LOCK),
+        _ => true,
+    }
+}
+
 /// Runs `body` on the nodes of the innermost statement, if that is a query.
 fn with_nodes<T: Default>(body: impl FnOnce(&mut [NodeGuess]) -> Result<T>) -> Result<T> {
     let Some(statement) = innermost() else {
@@ -181,7 +192,7 @@ fn with_nodes<T: Default>(body: impl FnOnce(&mut [NodeGuess]) -> Result<T>) -> R
             return Ok(T::default());
         }
         None => {
-            let found = plan.locking_nodes()?.into_iter();
+            let found = plan.locking_nodes()?.into_iter().filter(is_guessed);
             nodes.insert(found.map(|node| NodeGuess::new(*plan, node)).collect())
         }
     };
@@ -282,7 +293,11 @@ pub fn before_nextval(rel: Handle) -> Result<()> {
     let Some(shared) = may_draw(oid) else {
         return Ok(());
     };
-    with_nodes(|nodes| (nodes.iter_mut()).try_for_each(|node| node.before_value(oid, &shared)))?;
+    if guc::guesses(sys::PGR_GUESS_SERIAL) {
+        with_nodes(|nodes| {
+            (nodes.iter_mut()).try_for_each(|node| node.before_value(oid, &shared))
+        })?;
+    }
     draw_for_copy(oid)
 }
 
@@ -309,6 +324,7 @@ fn may_draw(oid: u32) -> Option<BTreeSet<u32>> {
 fn draw_for_copy(oid: u32) -> Result<()> {
     let space = values::space(oid);
     if with_copy(|_, _| ()).is_none()
+        || !guc::guesses(sys::PGR_GUESS_COPY_SERIAL)
         || LOCKER.has_prefetched_value(space)
         || !LOCKER.is_away(space)
         || LOCKER.has_borrowed_value(space)
@@ -333,7 +349,7 @@ pub fn before_copied_rows(rel: Handle, mut new: impl Iterator<Item = Tuple>) -> 
     let Some(query) = with_copy(|query, _| query) else {
         return Ok(());
     };
-    if forecast::guessable(rel)?.is_none() {
+    if !guc::guesses(sys::PGR_GUESS_COPY) || forecast::guessable(rel)?.is_none() {
         return Ok(());
     }
     let foreseen = guess::attempt(|| {

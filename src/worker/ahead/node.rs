@@ -6,7 +6,7 @@ use super::window::Window;
 use crate::capture::row_locks::{self, Locks};
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{Calls, Node, Plan, Rows, Serial};
-use crate::pg::{guess, shmem};
+use crate::pg::{guc, guess, shmem, sys};
 use crate::process::membership;
 use crate::worker::locks::locker::{LOCKER, run};
 use crate::worker::{brief, sequence};
@@ -162,7 +162,7 @@ impl NodeGuess {
             // The guess may be wrong that an UPDATE changes a key. If it does not, the executor
             // passes those who only refer to the row.
             let mode = match busy.mode {
-                Mode::Write if !self.node.deletes => Mode::NoKeyWrite,
+                Mode::Write if self.node.command != sys::CMD_DELETE => Mode::NoKeyWrite,
                 mode => mode,
             };
             run(LOCKER.await_turn(Lock { mode, ..busy }, self.asker()))?;
@@ -314,6 +314,7 @@ impl NodeGuess {
         let mut open = Vec::new();
         for serial in node.serials() {
             if calls.has_one_of(serial.sequence)
+                && guc::guesses(sys::PGR_GUESS_SERIAL)
                 && sequence::may_draw_ahead(serial.sequence, serial.is_identity)?
             {
                 open.push(*serial);

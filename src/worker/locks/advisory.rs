@@ -2,6 +2,7 @@
 //! ended, by a timer of its own, before the home gives the lock to another one.
 
 use crate::pg::guard::Result;
+use crate::pg::sys;
 use crate::pg::{backend, group_locks, shmem};
 use crate::process::{databases, left};
 use pgr_core::limits::ADVISORY_CHECK_INTERVAL;
@@ -15,7 +16,7 @@ static FENCING_TOKEN: AtomicU64 = AtomicU64::new(0);
 /// Notes that the session has an advisory lock of this fencing token.
 pub(super) fn guard(fencing_token: u64) -> Result<()> {
     if FENCING_TOKEN.load(Ordering::Relaxed) == 0 {
-        group_locks::call_every(look, Some(ADVISORY_CHECK_INTERVAL))?;
+        group_locks::call_every(sys::PGR_TIMER_ADVISORY, look, Some(ADVISORY_CHECK_INTERVAL))?;
     }
     FENCING_TOKEN.store(fencing_token, Ordering::Relaxed);
     end_if_lost();
@@ -40,7 +41,7 @@ extern "C" fn look() {
 pub(super) fn forget() {
     if FENCING_TOKEN.swap(0, Ordering::Relaxed) != 0 {
         // An error does no harm: if the timer keeps running, it finds nothing to do.
-        let _ = group_locks::call_every(look, None);
+        let _ = group_locks::call_every(sys::PGR_TIMER_ADVISORY, look, None);
     }
 }
 

@@ -112,6 +112,7 @@ impl Backend for Process {
                 with(|s| {
                     s.transaction = Transaction {
                         catalogs: s.transaction.catalogs,
+                        rolls_back: s.transaction.rolls_back,
                         ..Transaction::new()
                     };
                 });

@@ -27,6 +27,7 @@ use crate::process::channel::slot;
 use locker::{LOCKER, run};
 use pgr_core::changeset::Key;
 use pgr_core::locks::key::Lock;
+use pgr_core::locks::lock_state::End;
 use session::{TAKES_PART, Transaction, with};
 use std::sync::atomic::Ordering;
 
@@ -63,11 +64,24 @@ pub fn subtransaction_committed(ended: u32, parent: u32) {
 /// Releases the row locks of a subtransaction that was rolled back.
 pub fn subtransaction_aborted(ended: u32) {
     if TAKES_PART.get() == Some(true) {
+        // A transaction that is ending already must go on being so.
+        if slot().backend_state.progress().end().is_none() {
+            refusals::begin_end(End::Local);
+            with(|s| s.transaction.rolls_back = true);
+        }
         with(|s| s.transaction.deferrable.subtransaction_aborted(ended));
         with(|s| s.transaction.catalogs.subtransaction_aborted(ended));
         with(|s| s.transaction.advisory.retain(|_, first| *first < ended));
         turns::subtransaction_aborted();
-        run(LOCKER.subtransaction_aborted(ended, objects::stays));
+        LOCKER.subtransaction_aborted(ended, objects::stays);
+        latch::stop_point(c"replication-savepoint-release");
+    }
+}
+
+/// Called when subtransactions were rolled back, and their locks of this server have ended.
+pub fn goes_on() {
+    if with(|s| std::mem::take(&mut s.transaction.rolls_back)) {
+        run(LOCKER.goes_on());
     }
 }
 

@@ -238,7 +238,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     if channel::phase() == Phase::Open {
         if unasked::is_releasing() {
             LOCKER.wake_manager();
-        } else if !with(|s| s.unlocks_all) {
+        } else if !with(|s| s.unlocks_all || s.transaction.rolls_back) {
             locker::flush();
         }
     } else if slot().backend_state.take_watch() {

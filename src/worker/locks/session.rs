@@ -30,6 +30,9 @@ pub(super) struct Session {
     pub(super) locked_rows: StatementCount,
     /// Whether it is releasing all its advisory locks.
     pub(super) unlocks_all: bool,
+    /// The tables that it has locked unasked (`unasked.rs`), and whether it is releasing them.
+    pub(super) unasked: Vec<u32>,
+    pub(super) releases_unasked: bool,
     /// The start of its last wait in PostgreSQL's lock manager, which also serves as the number of
     /// its question, and the time of its next search for a deadlock.
     pub(super) local_wait: Option<(u64, Instant)>,
@@ -64,6 +67,8 @@ pub(super) struct Transaction {
     /// subtransaction that has asked first.
     pub(super) advisory: BTreeMap<Lock, u32>,
     pub(super) catalogs: catalog_uses::Uses,
+    /// Whether subtransactions are releasing their locks. One message tells the group of them all.
+    pub(super) rolls_back: bool,
 }
 
 impl Transaction {
@@ -76,6 +81,7 @@ impl Transaction {
             deferrable: deferrable::Values::new(),
             advisory: BTreeMap::new(),
             catalogs: catalog_uses::Uses::NONE,
+            rolls_back: false,
         }
     }
 }
@@ -88,6 +94,8 @@ thread_local! {
             refusal: None,
             locked_rows: StatementCount::ZERO,
             unlocks_all: false,
+            unasked: Vec::new(),
+            releases_unasked: false,
             local_wait: None,
         }))
     };

@@ -2,18 +2,13 @@
 //! and may wait for a session that they keep out. So a timer tells when the holder has stood still
 //! for long.
 
+use super::session::with;
 use crate::pg::guard::Result;
-use crate::pg::{backend, locks};
+use crate::pg::{backend, group_locks, locks, sys};
 use pgr_core::writeset::table_mode::SHARE_ROW_EXCLUSIVE;
-use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU32};
 use std::time::Duration;
-
-thread_local! {
-    static IS_RELEASING: Cell<bool> = const { Cell::new(false) };
-    static TABLES: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
-}
 
 // A signal handler uses these.
 /// The seconds for which the holder may stand still; 0 without locks.
@@ -24,9 +19,9 @@ static STATEMENT: AtomicI64 = AtomicI64::new(0);
 
 /// Notes that the transaction has locked a table, and may stand still for so many seconds.
 pub fn note(table: u32, patience: u32) -> Result<()> {
-    TABLES.with_borrow_mut(|tables| tables.push(table));
+    with(|s| s.unasked.push(table));
     match PATIENCE.swap(patience, Relaxed) {
-        0 => locks::look_every(look, Some(Duration::from_secs(1))),
+        0 => group_locks::call_every(sys::PGR_TIMER_UNASKED, look, Some(Duration::from_secs(1))),
         _ => Ok(()),
     }
 }
@@ -59,18 +54,19 @@ pub fn is_due() -> bool {
 /// lock on its table.
 pub fn release() -> Result<bool> {
     let mut kept = Vec::new();
-    IS_RELEASING.set(true);
-    let released: Result<()> = TABLES.take().into_iter().try_for_each(|table| {
+    let tables = with(|s| std::mem::take(&mut s.unasked));
+    with(|s| s.releases_unasked = true);
+    let released: Result<()> = tables.into_iter().try_for_each(|table| {
         let is_gone = locks::release_held(table, SHARE_ROW_EXCLUSIVE)?;
         kept.extend((!is_gone).then_some(table));
         Ok(())
     });
-    IS_RELEASING.set(false);
+    with(|s| s.releases_unasked = false);
     released?;
     let is_done = kept.is_empty();
     match is_done {
         true => forget(),
-        false => TABLES.set(kept),
+        false => with(|s| s.unasked = kept),
     }
     Ok(is_done)
 }
@@ -79,15 +75,15 @@ pub fn release() -> Result<bool> {
 /// answer.
 #[must_use]
 pub fn is_releasing() -> bool {
-    IS_RELEASING.get()
+    with(|s| s.releases_unasked)
 }
 
 /// Called when the locks have ended.
 pub fn forget() {
     if PATIENCE.swap(0, Relaxed) != 0 {
-        TABLES.take();
+        with(|s| s.unasked.clear());
         // An error does no harm: if the timer keeps running, it finds nothing to do.
-        let _ = locks::look_every(look, None);
+        let _ = group_locks::call_every(sys::PGR_TIMER_UNASKED, look, None);
         STILL.store(0, Relaxed);
     }
 }

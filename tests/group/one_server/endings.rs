@@ -71,6 +71,68 @@ fn a_transaction_that_has_ended_in_its_heap_has_ended_everywhere() {
 }
 
 #[test]
+fn the_locks_of_a_savepoint_end_at_one_moment() {
+    const POINT: &str = "replication-savepoint-release";
+    let group = group("endings-savepoint");
+    let stop =
+        format!("SELECT injection_points_set_local(), injection_points_attach('{POINT}', 'wait')");
+    let stands = format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{POINT}'");
+    let within = HOLD.replace("BEGIN;", "BEGIN; INSERT INTO log VALUES (1); SAVEPOINT s;");
+    let before = format!("{HOLD}; SAVEPOINT s; SAVEPOINT t");
+    let nested = format!("{within}; SAVEPOINT t");
+    for (holder, asker, hold, end) in [
+        (2, 1, &within, "ROLLBACK TO s"),
+        (1, 3, &nested, "ROLLBACK TO s"),
+        (2, 3, &before, "ROLLBACK"),
+    ] {
+        for (sql, wanted) in TOLD.into_iter().chain(SKIPPED).chain([PAST_READER]) {
+            let mut rival = session(&group, holder, &format!("{hold}; {stop}"));
+            let found = std::thread::scope(|scope| {
+                scope.spawn(|| run(&mut rival, end));
+                await_any(&mut watcher(&group, holder), &stands);
+                outcome_beside(&group, asker, sql, || go_on(&group, holder, POINT))
+            });
+            assert_eq!(found, wanted, "{sql}, on {asker} after {end} on {holder}");
+            run(&mut rival, "ROLLBACK");
+        }
+    }
+    let _keeper = session(&group, 2, &format!("{before}; ROLLBACK TO s"));
+    let found = TOLD.map(|(sql, _)| outcome_beside(&group, 3, sql, || ()));
+    assert_eq!(found, ["55P03", "f", "55P03", "55P03"]);
+}
+
+#[test]
+fn no_snapshot_lists_a_transaction_that_is_known_to_be_rolled_back() {
+    let group = group("endings-id");
+    // The reader has its answer, or waits for what its member has not applied.
+    let is_past =
+        "SELECT (count(*) = 0)::int4 FROM pg_stat_activity WHERE query ~ 'snapshot_[x]min'
+        AND state = 'active' AND coalesce(wait_event, '') !~ 'Replication(Consistency|Apply)'";
+    for (reader, end) in [
+        (3, "ROLLBACK"),
+        (2, "ROLLBACK"),
+        (1, "SELECT 1 / 0"),
+        (3, ""),
+    ] {
+        let mut holder = session(&group, 2, "BEGIN; SELECT pg_advisory_xact_lock(1)");
+        let id = number(&mut holder, "pg_current_xact_id()::text::int8");
+        group.execute(1, "INSERT INTO log VALUES (1)");
+        let is_over = format!("SELECT pg_snapshot_xmin(pg_current_snapshot()) > '{id}'");
+        assert_eq!(outcome_beside(&group, reader, &is_over, || ()), "f");
+        let after_wait = format!("SELECT pg_advisory_xact_lock(1); {is_over}");
+        let found = outcome_beside(&group, reader, &after_wait, || {
+            let _held = Held::commits(&group, reader);
+            match end {
+                "" => drop(holder),
+                _ => assert_eq!(holder.batch_execute(end).is_ok(), end == "ROLLBACK"),
+            }
+            await_any(&mut watcher(&group, reader), is_past);
+        });
+        assert_eq!(found, "t", "on {reader} after {end}");
+    }
+}
+
+#[test]
 fn a_commit_that_another_member_shows_has_ended_on_its_own() {
     let group = group("endings-ordered");
     let mut count = 0;

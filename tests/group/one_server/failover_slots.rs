@@ -1,7 +1,7 @@
 //! The life of logical slots that all members have, and their SQL functions.
 
 use super::{code, connect, crash, fails, log_in, number, on_each, run, session, stop_at, whole};
-use local_group::server::{StopMode, wait_for};
+use local_group::server::wait_for;
 use postgres::Client;
 use support::{TIMEOUT, TestGroup, group_with, one_database};
 
@@ -241,11 +241,8 @@ fn creation_fails_as_a_whole_and_names_the_member_that_objects() {
     run(&mut two, DROP);
     await_everywhere(&group, SLOTS, 0);
 
-    let third = group.member(3).expect("member");
     let restart = |line| {
-        third.configure(line).expect("configure");
-        third.stop(StopMode::Fast).expect("stop");
-        group.start(3);
+        group.restart_with(3, line);
         let online = "SELECT count(*) FROM pg_stat_replication_health WHERE state = 'online'";
         await_everywhere(&group, online, 3);
     };

@@ -3,7 +3,6 @@
 use super::trips::with_home;
 use super::{TABLE, await_any, number, outcome_beside, run, session, watcher};
 use crate::held::Held;
-use local_group::server::StopMode;
 use support::TestGroup;
 
 const OBJECTS: &str = "CREATE EXTENSION injection_points; CREATE TABLE gate (id int4 PRIMARY KEY);
@@ -20,15 +19,15 @@ const GATES: [(&str, &str); 3] = [
     ("LOCK gate", "SELECT FROM gate"),
 ];
 
-/// A commit is acknowledged, and not applied on member 3, while a function waits there. `settings`
-/// are those of that function's session.
-fn assert_seen_after_waits(group: &TestGroup, settings: &str) {
+/// A commit is acknowledged, and not applied on member 3, while a function waits there. The query
+/// that calls it takes the place of `{}` in `around`.
+fn assert_seen_after_waits(group: &TestGroup, around: &str) {
     let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
     for holder in [1, 3] {
         for (hold, wait) in GATES {
             let mut gate = session(group, holder, &format!("BEGIN; {hold}"));
             let wanted = number(&mut group.client(3), "SELECT sum(v) + 1 FROM t");
-            let sql = format!("{settings} SELECT sum_after('{wait}')");
+            let sql = around.replace("{}", &format!("SELECT sum_after('{wait}')"));
             let mut held = None;
             let found = std::thread::scope(|scope| {
                 let (go, gone) = std::sync::mpsc::channel();
@@ -54,8 +53,12 @@ fn assert_seen_after_waits(group: &TestGroup, settings: &str) {
 #[test]
 fn a_function_that_has_waited_sees_what_was_acknowledged_meanwhile() {
     let group = with_home("functions-lease", &format!("{TABLE} {OBJECTS}"));
-    assert_seen_after_waits(&group, "");
-    assert_seen_after_waits(&group, "SET replication_consistency = before;");
+    assert_seen_after_waits(&group, "{}");
+    assert_seen_after_waits(&group, "SET replication_consistency = before; {}");
+    assert_seen_after_waits(
+        &group,
+        "BEGIN; CREATE TABLE made AS {}; TABLE made; ROLLBACK",
+    );
 }
 
 #[test]
@@ -65,15 +68,10 @@ fn without_a_lease_a_function_asks_after_a_wait_and_not_for_each_row() {
         "functions-no-lease",
         &format!("{TABLE} {OBJECTS} {children}"),
     );
-    let third = group.member(3).expect("member");
-    third
-        .configure("replication_member_role = non_voter\n")
-        .expect("configure");
-    third.stop(StopMode::Fast).expect("stop");
-    group.start(3);
+    group.restart_with(3, "replication_member_role = non_voter\n");
     let role = "SELECT count(*) FROM pg_stat_replication_members WHERE role = 'non_voter'";
     await_any(&mut group.client(3), role);
-    assert_seen_after_waits(&group, "");
+    assert_seen_after_waits(&group, "{}");
 
     let mut client = group.client(3);
     let pid = number(&mut client, "pg_backend_pid() % 4194304");
@@ -89,6 +87,12 @@ fn without_a_lease_a_function_asks_after_a_wait_and_not_for_each_row() {
     let before = sleeps();
     let job = "DO 'BEGIN FOR i IN 1..3000 LOOP PERFORM FROM t WHERE id = 1; INSERT INTO child VALUES (1); END LOOP; END'";
     run(&mut client, job);
+    assert!(sleeps() - before < 1000, "{} sleeps", sleeps() - before);
+    let before = sleeps();
+    run(
+        &mut client,
+        &format!("SET replication_consistency = before; {job}"),
+    );
     assert!(sleeps() - before < 1000, "{} sleeps", sleeps() - before);
 }
 

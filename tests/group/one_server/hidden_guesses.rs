@@ -60,21 +60,28 @@ fn no_value_up_to_one_that_was_shown_is_handed_out_later() {
         "hidden-last-value",
         "CREATE TABLE event (id bigserial PRIMARY KEY, body text)",
     );
-    let mut loader = group.client(AWAY);
-    let mut copy = loader
-        .copy_in("COPY event (body) FROM STDIN")
-        .expect("COPY");
-    (0..3000).for_each(|n| writeln!(copy, "{n}").expect("a row"));
-    copy.flush().expect("the rows");
-    // COPY stores a thousand rows at a time.
-    let progress = "SELECT count(*) FROM pg_stat_progress_copy WHERE tuples_processed > 1000";
-    await_any(&mut watcher(&group, AWAY), progress);
-    let mut reader = group.client(3);
-    let shown = number(&mut reader, "SELECT last_value FROM event_id_seq");
-    copy.finish().expect("COPY");
-    for member in [AWAY, 1] {
-        assert!(number(&mut group.client(member), "nextval('event_id_seq')") > shown);
+    for home in [1, 3] {
+        let mut loader = group.client(AWAY);
+        let mut copy = loader
+            .copy_in("COPY event (body) FROM STDIN")
+            .expect("COPY");
+        (0..3000).for_each(|n| writeln!(copy, "{n}").expect("a row"));
+        copy.flush().expect("the rows");
+        // COPY stores a thousand rows at a time.
+        let progress = "SELECT count(*) FROM pg_stat_progress_copy WHERE tuples_processed > 1000";
+        await_any(&mut watcher(&group, AWAY), progress);
+        let shown = number(&mut group.client(3), "SELECT last_value FROM event_id_seq");
+        group.keep_locks_on(home);
+        copy.finish().expect("COPY");
+        for member in [AWAY, 1] {
+            let next = number(&mut group.client(member), "nextval('event_id_seq')");
+            assert!(
+                next > shown,
+                "{next} after {shown}, with the home on {home}"
+            );
+        }
     }
+    group.keep_locks_on(1);
 }
 
 #[test]

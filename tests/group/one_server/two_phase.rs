@@ -1,7 +1,7 @@
 //! Two-phase commit.
 
 use super::{code, connect, crash, fails, number, run, session, stop_at, whole};
-use local_group::server::{StopMode, wait_for};
+use local_group::server::wait_for;
 use postgres::Client;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use support::{TIMEOUT, TestGroup};
@@ -164,12 +164,7 @@ fn it_is_finished_after_its_origin_is_lost_and_survives_crashes_at_each_step() {
 #[test]
 fn the_member_with_the_least_room_sets_the_limit() {
     let group = whole("2pc-limit", 3, ROOM, INIT);
-    let third = group.member(3).expect("member");
-    third
-        .configure("max_prepared_transactions = 1\n")
-        .expect("configure");
-    third.stop(StopMode::Fast).expect("stop");
-    group.start(3);
+    group.restart_with(3, "max_prepared_transactions = 1\n");
     prepare(&group, 3, "a", "SELECT");
     fails(
         &mut group.client(1),

@@ -82,6 +82,7 @@ impl<S: Server> Manager<S> {
         let serves_all = self.directory.shards().all(|(_, h)| h.member == self.me);
         lock_state.has_peers.store(has_peers, SeqCst);
         lock_state.serves_all.store(serves_all, SeqCst);
+        lock_state.version.store(self.directory.version, SeqCst);
         if before != 0 && !self.directory.is_on {
             lock_state.waived.store(before, SeqCst);
         }

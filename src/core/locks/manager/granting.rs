@@ -388,20 +388,21 @@ impl<S: Server> Manager<S> {
             let is_lent = |lock: &Lock| self.lending.in_way(owner.member, lock.key).is_some();
             self.is_served(request.locks.space()) && !request.locks.iter().any(is_lent)
         });
-        let served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
+        let mut served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
         debug_assert!(
             (served.iter()).all(|waiter| self.is_home_of(waiter.request.locks.space())),
             "a request is not at its home: {served:?}"
         );
         // Each grant may change who is in the way of a doubted request, so these come last.
-        let (doubted, plain): (
-            smallvec::SmallVec<[Waiter; 2]>,
-            smallvec::SmallVec<[Waiter; 2]>,
-        ) = (served.into_iter()).partition(|waiter| self.is_doubted(waiter.owner, waiter.number));
-        if !plain.is_empty() || self.home.has_work() {
+        let mut doubted = Vec::new();
+        let is_doubted = |waiter: &Waiter| self.is_doubted(waiter.owner, waiter.number);
+        while let Some(at) = served.iter().position(is_doubted) {
+            doubted.push(served.remove(at));
+        }
+        if !served.is_empty() || self.home.has_work() {
             self.server.with_table(|table| {
                 self.home.serve(table, &mut answers);
-                for waiter in plain {
+                for waiter in served {
                     self.home.acquire(table, waiter, &mut answers);
                 }
             });

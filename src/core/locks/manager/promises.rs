@@ -178,10 +178,13 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Lets a session wait for the promises of any GID that this member shows.
+    /// Lets a session wait for the promises of any GID that this member has delivered.
     pub(super) fn spread(&mut self, ticket: Ticket, gid: Gid) {
         if !self.directory.is_on {
             return self.answer(ticket, Answer::Granted { gid });
+        }
+        if self.server.visible() < gid {
+            self.promise_delivered();
         }
         self.promises
             .waiting

@@ -76,9 +76,12 @@ impl<S: Server> Manager<S> {
                 let (slot, after) = (ticket.slot, self.last_gid);
                 self.send_to_others(&Message::Delegate { slot, job, after });
             }
-            Question::PutBack { values } => {
-                let home = self.directory.home(values.sequence).member;
-                self.send(home, Message::PutBack { values });
+            Question::PutBack { values, version } => {
+                // Only the home that has handed them out knows whether it has shown them.
+                let home = self.directory.home(values.sequence);
+                if version >= home.epoch {
+                    self.send(home.member, Message::PutBack { values });
+                }
             }
             Question::Borrow { space, is_sequence } => {
                 self.want_loan(ticket.slot, space, is_sequence)

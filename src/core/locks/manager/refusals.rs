@@ -176,9 +176,11 @@ impl<S: Server> Manager<S> {
         doubt: Doubt,
         mut slots: Vec<u32>,
     ) {
+        let pending = self.pending.keys().copied();
+        let mut asking = Vec::from_iter(pending.filter(|slot| *slot < self.server.slots()));
         if slots.is_empty() {
             slots = self.server.with_table(|table| table.row_lockers());
-            slots.extend(self.pending.keys());
+            slots.append(&mut asking);
         }
         slots.retain(|slot| *slot < self.server.slots());
         let is_awaited = |p: &Progress| doubt.awaits_commits || p.end() == Some(End::Local);
@@ -187,12 +189,7 @@ impl<S: Server> Manager<S> {
             progress.filter(is_awaited)
         };
         // A request that its session has given up may still be granted, and then be in the way.
-        let mut asking = self.server.with_table(|t| self.prefetch.abandoned(t));
-        asking.extend(
-            self.pending
-                .keys()
-                .filter(|slot| **slot < self.server.slots()),
-        );
+        asking.extend(self.server.with_table(|t| self.prefetch.abandoned(t)));
         let awaited = (slots.into_iter().map(|slot| (slot, progress(slot))))
             .chain(asking.into_iter().map(|slot| (slot, None)));
         let owed = Owed {

@@ -7,6 +7,9 @@
 //! 3. [`Locker::transaction_ended`] releases its rows.
 //! 4. PostgreSQL's lock manager releases its locks.
 //! 5. [`Locker::unlocked_all`] releases their counterparts, and tells the manager.
+//!
+//! A subtransaction that is rolled back ends likewise, with [`Locker::subtransaction_aborted`] as
+//! the third step, and [`Locker::goes_on`] as the last one.
 
 use super::Locker;
 use super::backend::{Backend, Note};
@@ -61,7 +64,7 @@ impl<B: Backend> Locker<B> {
 
     /// Releases the locks of a subtransaction that was rolled back. If it had got a lock from the
     /// group and was still waiting for its counterpart, that is released unless it `stays`.
-    pub async fn subtransaction_aborted(&self, ended: u32, stays: impl Fn(Lock) -> bool) {
+    pub fn subtransaction_aborted(&self, ended: u32, stays: impl Fn(Lock) -> bool) {
         // Keep the prefetched locks if only an outer level has asked for them. A statement may
         // catch an error for each of its rows, and still needs the locks of the later rows.
         if self.with(|s| s.prefetch.subtransaction >= ended) {
@@ -74,7 +77,17 @@ impl<B: Backend> Locker<B> {
             self.release_object(lock);
         }
         self.0.backend_state(self.0.slot()).withdraw();
+    }
+
+    /// Called when subtransactions have released their locks, and the transaction keeps the others.
+    pub async fn goes_on(&self) {
+        self.finish_end();
         self.flush().await;
+    }
+
+    fn finish_end(&self) {
+        self.0.backend_state(self.0.slot()).finish_end();
+        self.0.note(Note::Ended);
     }
 
     /// Called when the transaction waits for no session any more, before anything reveals its end.
@@ -113,10 +126,8 @@ impl<B: Backend> Locker<B> {
         if cfg!(debug_assertions) {
             self.audit_objects();
         }
-        let own = self.0.backend_state(self.0.slot());
-        own.withdraw();
-        own.finish_end();
-        self.0.note(Note::Ended);
+        self.0.backend_state(self.0.slot()).withdraw();
+        self.finish_end();
     }
 
     /// Releases everything without a wait, because the process exits. Returns whether the manager

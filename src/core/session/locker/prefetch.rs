@@ -144,6 +144,7 @@ impl<B: Backend> Locker<B> {
             let has_none = s.prefetch.values.iter().all(|values| values.count == 0);
             if has_none && !request.draws.is_empty() {
                 s.prefetch.last_set = self.0.with_table(|table| table.stocks.last_set());
+                s.prefetch.version = self.0.lock_state().version();
             }
         });
         self.before_request(&request);
@@ -251,7 +252,8 @@ impl<B: Backend> Locker<B> {
         for values in values.into_iter().rev().filter(|v| v.count > 0) {
             if !self.0.with_table(|table| table.put_back_borrowed(values)) {
                 // If the queue is full, they leave a gap.
-                self.0.hint(Question::PutBack { values });
+                let version = self.with(|s| s.prefetch.version);
+                self.0.hint(Question::PutBack { values, version });
             }
         }
     }

@@ -100,6 +100,7 @@ impl State {
         prefetch: Prefetched {
             values: Vec::new(),
             last_set: Gid::ZERO,
+            version: 0,
             asker: None,
             subtransaction: 0,
             generation: 0,
@@ -124,6 +125,8 @@ pub struct Prefetched {
     /// GID of the last setval of any sequence that this member had applied before `values` were
     /// drawn.
     pub(super) last_set: Gid,
+    /// The version of the directory at that time.
+    pub(super) version: u64,
     /// The outermost statement that has prefetched. Without one, the session has nothing.
     pub asker: Option<Asker>,
     /// The innermost subtransaction in which a statement has prefetched.

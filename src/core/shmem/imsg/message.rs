@@ -578,6 +578,7 @@ mod tests {
             ToCoordinator::Locks {
                 number,
                 question: Question::PutBack {
+                    version: u64::MAX,
                     values: Values {
                         sequence: locks.space(),
                         first: i64::MIN,

@@ -115,6 +115,24 @@ pgr_xid_assigned(void)
 #define PGR_UNLOGGED_SHARED	1
 #define PGR_UNLOGGED_LOCAL	2
 
+/* Values of replication_omitted_guess. */
+typedef enum PgrGuessForm
+{
+	PGR_GUESS_NONE,
+	PGR_GUESS_DELETE,
+	PGR_GUESS_MERGE,
+	PGR_GUESS_INSERT,
+	PGR_GUESS_SERIAL,
+	PGR_GUESS_LOCK,
+	PGR_GUESS_SKIP_LOCKED,
+	PGR_GUESS_COPY,
+	PGR_GUESS_COPY_SERIAL,
+	PGR_GUESS_PARENTS,
+	PGR_GUESS_DEFERRED,
+	PGR_GUESS_CASCADES,
+	PGR_GUESS_SCHEMA,
+} PgrGuessForm;
+
 /* Processes that do maintenance for sessions of other members at the same time. */
 #define PGR_MAINTENANCE_WORKERS_MAX 16
 
@@ -983,6 +1001,16 @@ pgr_aborts(void)
 {
 	if (unlikely(pgr_takes_locks))
 		pgr_do_aborts();
+}
+
+/* Subtransactions have released their locks, and their parent goes on.  Raises nothing. */
+extern void pgr_do_goes_on(void);
+
+static inline void
+pgr_goes_on(void)
+{
+	if (unlikely(pgr_takes_locks))
+		pgr_do_goes_on();
 }
 
 /* Around the release of all locks of the session, one by one.  Raises nothing. */

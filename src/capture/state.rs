@@ -1,0 +1,76 @@
+//! What capture remembers of a transaction beside its changeset. All of it ends with the
+//! transaction. It is borrowed only while no PostgreSQL code runs.
+
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::shmem::row_hashes::{GROUPS, Sums};
+use pgr_core::writeset::read_set::ReadSet;
+use std::cell::RefCell;
+use std::mem::ManuallyDrop;
+
+/// What the last message of the changeset says about frozen rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Said {
+    /// The content of that message; also if there is none.
+    Known(Option<u32>),
+    /// A rollback may have removed it.
+    Unknown,
+}
+
+/// How the transaction's snapshot was taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Snapshot {
+    /// The transaction is not SERIALIZABLE, or predicate.c serves it.
+    Other,
+    /// The GID that the snapshot shows is known, and reads are recorded.
+    Tracked,
+    /// The snapshot is that of another transaction.
+    Imported,
+    /// The transaction is read-only. Its snapshot alone gives it a place in the order. It may still
+    /// notify.
+    ReadOnly,
+}
+
+pub(super) struct Transaction {
+    pub snapshot: Snapshot,
+    /// What it has read, if that is recorded.
+    pub reads: Option<ReadSet>,
+    /// The hashes of the rows that it has changed.
+    pub sums: Sums,
+    /// `None` until it has had a frozen row.
+    pub frozen: Option<Said>,
+    /// The number of its last command that has changed an object which only this member has.
+    pub local_command: Option<u32>,
+    /// Its last invalidation, and the size of the changeset with that.
+    pub invalidation: Option<(SchemaStep<'static>, usize)>,
+    /// Whether its changeset names this session as the sender of notifications.
+    pub names_notifier: bool,
+    /// Whether the trigger that runs now also fires if a helper commits the transaction in its
+    /// session's place.
+    pub is_redone: bool,
+}
+
+impl Transaction {
+    const NEW: Transaction = Transaction {
+        snapshot: Snapshot::Other,
+        reads: None,
+        sums: [0; GROUPS],
+        frozen: None,
+        local_command: None,
+        invalidation: None,
+        names_notifier: false,
+        is_redone: false,
+    };
+}
+
+thread_local! {
+    static TRANSACTION: ManuallyDrop<RefCell<Transaction>> =
+        const { ManuallyDrop::new(RefCell::new(Transaction::NEW)) };
+}
+
+pub(super) fn with<T>(body: impl FnOnce(&mut Transaction) -> T) -> T {
+    TRANSACTION.with(|transaction| body(&mut transaction.borrow_mut()))
+}
+
+pub(super) fn transaction_ended() {
+    with(|transaction| *transaction = Transaction::NEW);
+}
