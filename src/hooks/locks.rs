@@ -13,7 +13,6 @@ use crate::process::databases;
 use crate::worker::ahead;
 use crate::worker::locks::rows::{self, Policy};
 use crate::worker::locks::{catalog_rows, catalogs, objects, refusals};
-use pgr_core::locks::lock_state::End;
 use pgr_core::session::locker::state::Refusal;
 use std::ffi::{c_char, c_int};
 
@@ -53,7 +52,7 @@ extern "C" fn pgr_do_lock(
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_aborts() {
-    boundary_nofail(|| refusals::begin_end(End::Local));
+    boundary_nofail(crate::worker::locks::aborts);
 }
 
 #[unsafe(no_mangle)]

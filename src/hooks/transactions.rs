@@ -6,14 +6,13 @@ use crate::commands::exports;
 use crate::member::collations;
 use crate::member::resync::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
-use crate::pg::{guess, snapshots, sys, transaction};
+use crate::pg::{backend, guess, snapshots, sys, transaction};
 use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
 use crate::worker::large;
 use crate::worker::locks::locker::LOCKER;
 use crate::worker::locks::{self};
 use crate::worker::{self, fragments, fresh, victim};
-use pgr_core::locks::lock_state::End;
 use pgr_core::session::phase::Phase;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -89,6 +88,13 @@ extern "C" fn on_subxact(
             ending::subtransaction_aborted(ended);
             victim::subtransaction_aborted();
             worker::ahead::subtransaction_aborted(ended);
+            if backend::is_exiting() {
+                locks::aborts();
+            }
+            // The id must have ended before the first of the locks does.
+            if locks::is_aborted() {
+                worker::group_xid::ended();
+            }
             // A guess has taken no lock of the group, and must not cost a round trip.
             if !guess::has_succeeded() {
                 locks::subtransaction_aborted(ended);
@@ -111,7 +117,7 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
         match channel::phase() {
             Phase::Multicast => LOCKER.resign(),
             Phase::Open => {
-                locks::refusals::begin_end(End::Local);
+                locks::aborts();
                 worker::group_xid::ended();
             }
             _ => {}

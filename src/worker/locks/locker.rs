@@ -113,6 +113,7 @@ impl Backend for Process {
                     s.transaction = Transaction {
                         catalogs: s.transaction.catalogs,
                         rolls_back: s.transaction.rolls_back,
+                        is_aborted: s.transaction.is_aborted,
                         ..Transaction::new()
                     };
                 });

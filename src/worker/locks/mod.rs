@@ -36,11 +36,6 @@ pub fn transaction_ended() {
     if TAKES_PART.get() == Some(true) {
         latch::stop_point(c"replication-lock-release");
     }
-    // A FATAL error leaves a question open, and the removal of temporary tables aborts the
-    // transaction before `leave` is called. Nobody would release what is granted in between.
-    if backend::is_exiting() && TAKES_PART.get() == Some(true) {
-        LOCKER.withdraw_question();
-    }
     if LOCKER.has_asked_for_rows() {
         group_locks::set_tries_row(false);
         group_locks::set_rechecks_unique(false);
@@ -53,6 +48,21 @@ pub fn transaction_ended() {
 pub fn request_done() {
     LOCKER.request_done();
     group_locks::set_counts_trips(LOCKER.is_borrowing());
+}
+
+/// Called when the transaction is about to be rolled back at all levels. Its subtransactions may
+/// come first.
+pub fn aborts() {
+    if TAKES_PART.get() == Some(true) {
+        refusals::begin_end(End::Local);
+        with(|s| (s.transaction.is_aborted, s.transaction.rolls_back) = (true, true));
+    }
+}
+
+/// Whether [`aborts`] was called for the current transaction.
+#[must_use]
+pub fn is_aborted() -> bool {
+    with(|s| s.transaction.is_aborted)
 }
 
 /// Gives the locks of a released subtransaction to its parent.
@@ -80,7 +90,7 @@ pub fn subtransaction_aborted(ended: u32) {
 
 /// Called when subtransactions were rolled back, and their locks of this server have ended.
 pub fn goes_on() {
-    if with(|s| std::mem::take(&mut s.transaction.rolls_back)) {
+    if !is_aborted() && with(|s| std::mem::take(&mut s.transaction.rolls_back)) {
         run(LOCKER.goes_on());
     }
 }

@@ -37,6 +37,11 @@ pub(super) fn await_weak_holders(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
 /// Called when the transaction waits for no session any more, before anything reveals its end.
 pub fn begin_end(end: End) {
     if TAKES_PART.get() == Some(true) {
+        // A FATAL error leaves a question open, and the removal of temporary tables aborts the
+        // transaction before `leave` is called. Nobody would release what is granted in between.
+        if backend::is_exiting() {
+            LOCKER.withdraw_question();
+        }
         // An abort also ends those of the session, if that is terminated.
         let ends_advisory = with(|s| !s.transaction.advisory.is_empty()) || backend::is_exiting();
         LOCKER.begin_end(end, ends_advisory);

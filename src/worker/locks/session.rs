@@ -69,6 +69,8 @@ pub(super) struct Transaction {
     pub(super) catalogs: catalog_uses::Uses,
     /// Whether subtransactions are releasing their locks. One message tells the group of them all.
     pub(super) rolls_back: bool,
+    /// Whether all its levels are being rolled back.
+    pub(super) is_aborted: bool,
 }
 
 impl Transaction {
@@ -82,6 +84,7 @@ impl Transaction {
             advisory: BTreeMap::new(),
             catalogs: catalog_uses::Uses::NONE,
             rolls_back: false,
+            is_aborted: false,
         }
     }
 }

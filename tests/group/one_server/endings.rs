@@ -4,7 +4,7 @@ use super::trips::with_home;
 use super::{
     TABLE, Waiting, await_any, fails, go_on, number, outcome_beside, run, session, watcher,
 };
-use crate::held::Held;
+use crate::held::{Held, await_waiting};
 use nix::sys::signal::Signal;
 use support::TestGroup;
 
@@ -102,19 +102,56 @@ fn the_locks_of_a_savepoint_end_at_one_moment() {
 }
 
 #[test]
+fn a_waiter_that_is_terminated_within_a_savepoint_gets_no_lock() {
+    const POINT: &str = "replication-savepoint-release";
+    let group = group("endings-terminated");
+    for lock in ["SELECT pg_advisory_xact_lock(1)", "LOCK locked"] {
+        let mut holder = session(&group, 1, &format!("BEGIN; {lock}"));
+        let mut waiter = session(&group, 2, "CREATE TEMP TABLE mine ()");
+        let pid = number(&mut waiter, "pg_backend_pid()");
+        run(
+            &mut waiter,
+            "BEGIN; SAVEPOINT s; SELECT pg_current_xact_id()",
+        );
+        let waiting = Waiting::begin(&group, waiter, lock);
+        let held = Held::at(&group, 2, POINT);
+        group.execute(2, &format!("SELECT pg_terminate_backend({pid})"));
+        await_waiting(&group, 2, POINT);
+        run(&mut holder, "COMMIT");
+        run(
+            &mut holder,
+            &format!("BEGIN; SET LOCAL lock_timeout = '20s'; {lock}; COMMIT"),
+        );
+        drop(held);
+        waiting.ends_with("57P01");
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn no_snapshot_lists_a_transaction_that_is_known_to_be_rolled_back() {
     let group = group("endings-id");
     // The reader has its answer, or waits for what its member has not applied.
     let is_past =
         "SELECT (count(*) = 0)::int4 FROM pg_stat_activity WHERE query ~ 'snapshot_[x]min'
         AND state = 'active' AND coalesce(wait_event, '') !~ 'Replication(Consistency|Apply)'";
-    for (reader, end) in [
-        (3, "ROLLBACK"),
-        (2, "ROLLBACK"),
-        (1, "SELECT 1 / 0"),
-        (3, ""),
+    for (reader, begin, end) in [
+        (3, "BEGIN", "ROLLBACK"),
+        (2, "BEGIN", "ROLLBACK"),
+        (2, "BEGIN; SAVEPOINT s", "ROLLBACK"),
+        (1, "BEGIN", "SELECT 1 / 0"),
+        (3, "BEGIN", ""),
+        (
+            2,
+            "CREATE TEMP TABLE mine (); COMMIT; BEGIN; SAVEPOINT s",
+            "",
+        ),
     ] {
-        let mut holder = session(&group, 2, "BEGIN; SELECT pg_advisory_xact_lock(1)");
+        let mut holder = session(
+            &group,
+            2,
+            &format!("{begin}; SELECT pg_advisory_xact_lock(1)"),
+        );
         let id = number(&mut holder, "pg_current_xact_id()::text::int8");
         group.execute(1, "INSERT INTO log VALUES (1)");
         let is_over = format!("SELECT pg_snapshot_xmin(pg_current_snapshot()) > '{id}'");
@@ -128,7 +165,7 @@ fn no_snapshot_lists_a_transaction_that_is_known_to_be_rolled_back() {
             }
             await_any(&mut watcher(&group, reader), is_past);
         });
-        assert_eq!(found, "t", "on {reader} after {end}");
+        assert_eq!(found, "t", "on {reader} after {begin}; {end}");
     }
 }
 
