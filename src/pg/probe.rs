@@ -7,6 +7,15 @@ use super::relation::{Handle, Tuple};
 use super::sys;
 use std::ptr;
 
+/// A page of an index counts as so many entries, even if none of them matches.
+const ENTRIES_OF_PAGE: usize = 16;
+
+/// The pages that this process has used so far.
+fn pages() -> usize {
+    // SAFETY: counters of this process.
+    unsafe { (sys::pgBufferUsage.shared_blks_hit + sys::pgBufferUsage.shared_blks_read) as usize }
+}
+
 /// How an index is searched. It is valid as long as its memory context, and its open relations.
 #[derive(Clone, Copy)]
 pub struct Probe(*mut sys::PgrProbe);
@@ -23,12 +32,12 @@ impl Probe {
 
     /// Begins to search for a row, which must stay in place until the scan ends.
     pub fn begin(self, row: Tuple, snapshot: Snapshot) -> Result<ProbeScan> {
-        let mut entries = 0;
+        let (mut entries, before) = (0, pages());
         // SAFETY: a live probe, tuple and snapshot.
         let scan = guard::call(ptr::null_mut(), |out, e| unsafe {
             sys::pgr_shim_probe_begin(self.0, row.0, snapshot.0, &raw mut entries, out, e)
         })?;
-        let entries = entries as usize;
+        let entries = (entries as usize).max((pages() - before) * ENTRIES_OF_PAGE);
         Ok(ProbeScan { scan, entries })
     }
 }
@@ -36,17 +45,22 @@ impl Probe {
 /// A search for one row. After an error, the end of the transaction releases what it holds.
 pub struct ProbeScan {
     scan: *mut sys::PgrProbeScan,
-    /// The index entries that were read before the first row, as GIN and BRIN do.
+    /// About how many index entries it has read beside those of its rows. GIN reads its whole
+    /// pending list for each search.
     pub entries: usize,
 }
 
 impl ProbeScan {
     /// Puts the next row into a buffered slot. Returns false if there is none.
     pub fn next(&mut self, slot: Slot) -> Result<bool> {
+        let before = pages();
         // SAFETY: the scan is open, the slot alive.
-        guard::call(false, |out, e| unsafe {
+        let is_found = guard::call(false, |out, e| unsafe {
             sys::pgr_shim_probe_next(self.scan, slot.0, out, e)
-        })
+        })?;
+        // One page is that of the row.
+        self.entries += (pages() - before).saturating_sub(1) * ENTRIES_OF_PAGE;
+        Ok(is_found)
     }
 
     /// Ends the scan. Its slot must be empty.

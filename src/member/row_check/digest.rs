@@ -60,6 +60,8 @@ struct Key {
     backwards: String,
     /// Their names in a table that is called `u`.
     others: String,
+    /// What decides their order beside names and types: their numbers, and the labels of enums.
+    identities: String,
 }
 
 impl Key {
@@ -67,7 +69,8 @@ impl Key {
         let list = |item: &str| {
             query::first(&format!(
                 "SELECT string_agg(format('{item}', a.attname, k.n, format_type(b.oid, -1),
-                     ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY k.n)
+                     ' COLLATE ' || nullif(a.attcollation, 0)::regcollation, k.attnum,
+                     ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = b.oid ORDER BY enumsortorder)), ', ' ORDER BY k.n)
                  FROM pg_constraint c, unnest(c.conkey) WITH ORDINALITY k (attnum, n), pg_attribute a, pg_type y, pg_type b
                  WHERE c.conrelid = {relation} AND c.contype IN ('p', 'u') AND NOT c.condeferrable
                  AND (a.attrelid, a.attnum) = (c.conrelid, k.attnum)
@@ -88,13 +91,15 @@ impl Key {
             texts: list("t.k%2$s::text")?.unwrap_or_default(),
             backwards: list("t.k%2$s DESC")?.unwrap_or_default(),
             others: list("u.%1$I")?.unwrap_or_default(),
+            identities: list("%5$s %6$s")?.unwrap_or_default(),
         }))
     }
 
     /// Hexadecimal digits that differ for keys with another order. Each position begins with them.
     fn mark(&self) -> String {
-        let digest = Digest::new().bytes(self.columns.as_bytes());
-        format!("{:016x}", digest.bytes(self.values.as_bytes()).finish())
+        let texts = [&self.columns, &self.values, &self.identities].into_iter();
+        let digest = texts.fold(Digest::new(), |digest, text| digest.bytes(text.as_bytes()));
+        format!("{:016x}", digest.finish())
     }
 
     /// Queries for WITH. The one that is called `piece` has the key and the `hash` of each row.

@@ -112,6 +112,23 @@ fn an_index_of_any_kind_spares_the_scan() {
 }
 
 #[test]
+fn probes_that_read_many_pages_give_way_to_a_scan() {
+    let document =
+        "jsonb_build_object('id', g, 'kind', g % 33, 'user', md5(g::text), 'app', 'shop')";
+    let init = table("events", document, "USING gin (v)")
+        + "INSERT INTO events SELECT id + 10000 * g, v || jsonb_build_object('id', id + 10000 * g), 0
+            FROM events, generate_series(1, 9) g; ANALYZE events";
+    let group = quiet_group("size-probe-pages", &init);
+    let changed = "SELECT count(*) FROM events WHERE n = 1";
+    group.execute(1, r#"UPDATE events SET n = 1 WHERE v @> '{"kind": 7}'"#);
+    let changed = value(&group, 1, changed);
+    group.await_own(&group.servers[1], &counted("events", "n_tup_upd"), changed);
+    let probes = value(&group, 2, &counted("events", "idx_scan"));
+    assert!(probes < changed / 4, "{probes} probes for {changed} rows");
+    group.assert_identical();
+}
+
+#[test]
 fn no_function_of_a_user_runs_to_find_a_row() {
     let init = "CREATE FUNCTION f(v int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
             IF pg_backend_pid() IN (SELECT pid FROM pg_stat_get_activity(NULL) WHERE backend_type ~ 'helper')

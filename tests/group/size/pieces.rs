@@ -159,6 +159,27 @@ fn a_table_that_gets_another_key_between_two_pieces_begins_anew() {
 }
 
 #[test]
+fn a_key_that_gets_another_order_under_its_old_name_begins_anew() {
+    let init = "CREATE TYPE half AS ENUM ('a', 'b');
+        CREATE TABLE t (h half, id int4, other int4 NOT NULL, v int4, PRIMARY KEY (h, id), UNIQUE (h, other)) WITH (fillfactor = 10);
+        INSERT INTO t SELECT (CASE WHEN i <= 45000 THEN 'a' ELSE 'b' END)::half, i, -i, 0 FROM generate_series(1, 45010) i; ANALYZE t";
+    for change in [
+        "ALTER TABLE t DROP CONSTRAINT t_pkey; ALTER TABLE t RENAME id TO former; ALTER TABLE t RENAME other TO id",
+        "ALTER TYPE half RENAME VALUE 'a' TO 'c'; ALTER TYPE half RENAME VALUE 'b' TO 'a'",
+    ] {
+        let group = damaged("size-new-order", init, "id = 45000");
+        let first = group.member(1).expect("member");
+        let is_under_way = || {
+            let asked = Progress::read(&first.data)?.asked;
+            asked.filter(|(_, piece)| !piece.after.is_empty())
+        };
+        wait_for(PASS_TIMEOUT, is_under_way).expect("a second piece");
+        group.execute(1, change);
+        assert!(!was_equal(&group), "{change}");
+    }
+}
+
+#[test]
 fn a_key_that_may_have_duplicates_ends_no_piece() {
     let init = "CREATE TABLE t (id int4 PRIMARY KEY DEFERRABLE, v int4) WITH (fillfactor = 10);
         INSERT INTO t SELECT i, 0 FROM generate_series(1, 45000) i WHERE i <> 10000; ANALYZE t";
