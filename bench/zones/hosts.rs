@@ -4,6 +4,7 @@
 use crate::disk::Disk;
 use crate::memory::MemoryLimit;
 use crate::servers::{SLOW, plain, standby_of};
+use crate::settings::setting;
 use crate::wire::{self, FAR, NEAR};
 use local_group::server::{StopMode, wait_closely};
 use local_group::{Account, Server, status};
@@ -81,7 +82,10 @@ impl Hosts {
                     data: disk.folder.join(name),
                     log: dir.join(format!("{name}{n}.log")),
                     port: port + n,
-                    bin: build.join(name).join("bin"),
+                    bin: match name {
+                        "pgsql" => setting("PGR_BINDIR", build.join("pgsql/bin")),
+                        _ => build.join(name).join("bin"),
+                    },
                     account: account.clone(),
                 }
             };

@@ -2,19 +2,21 @@
 //! write the same tables now and then. The peer is a primary whose client is in another zone.
 
 use crate::comparison::median;
-use crate::hosts::{Hosts, catch_up, sql};
+use crate::hosts::{Hosts, catch_up, done, number, set, sql};
 use crate::pipeline::Pipeline;
+use crate::servers::SLOW;
 use crate::settings::setting;
 use local_group::Server;
+use local_group::server::wait_closely;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-const ROWS: u32 = 1000;
+pub const ROWS: u32 = 1000;
 const COPY_ROWS: u32 = 20 * ROWS;
 /// The jobs use so many different ranges of rows. The other writers use a row above them.
-const RANGES: u32 = 190;
-const PAUSE: Duration = Duration::from_millis(10);
+pub const RANGES: u32 = 190;
+pub const PAUSE: Duration = Duration::from_millis(10);
 const BATCHES_TOGETHER: u32 = 20;
 
 const BESIDE: [&str; 7] = [
@@ -97,18 +99,36 @@ impl Job {
     }
 }
 
-fn connect(server: &Server) -> Pipeline {
+pub fn connect(server: &Server) -> Pipeline {
     Pipeline::connect(server, "-c search_path=jobs")
 }
 
-/// Measures all jobs, and returns the table.
+/// Makes the tables anew.
+pub fn fill(servers: &[Server]) {
+    sql(&servers[0], "DROP SCHEMA IF EXISTS jobs CASCADE");
+    sql(&servers[0], include_str!("jobs.sql"));
+    catch_up(servers, &servers[0]);
+}
+
+/// Measures all jobs, and returns the tables. For the second one, the follower has no read lease.
 pub fn run(hosts: &Hosts, round_trip: Duration) -> String {
+    let with_lease = measure(hosts, round_trip) + &measure_together(hosts);
+    let follower = &hosts.members[(hosts.leader() + 2) % 3];
+    set(follower, "replication_drain", "on");
+    let mut client = done(follower.connect("app"));
+    let is_drained = "SELECT count(*) FROM pg_stat_replication_group WHERE state = 'drained'";
+    wait_closely(SLOW, || (number(&mut client, is_drained) > 0).then_some(())).expect("a drain");
+    println!("Without a read lease");
+    let without = measure(hosts, round_trip);
+    set(follower, "replication_drain", "off");
+    format!("{with_lease}\nWithout a read lease. {without}")
+}
+
+fn measure(hosts: &Hosts, round_trip: Duration) -> String {
     let (primary, leader) = (&hosts.stock[0], hosts.leader());
     let member = |after: usize| &hosts.members[(leader + after) % 3];
-    for servers in [&hosts.stock, &hosts.members] {
-        sql(&servers[0], include_str!("jobs.sql"));
-        catch_up(servers, &servers[0]);
-    }
+    fill(&hosts.stock);
+    fill(&hosts.members);
     let (ranges, rounds) = (AtomicU32::new(0), setting("BENCH_ROUNDS", 5));
     let mut table = format!(
         "Round trip {round_trip:?}. Medians of {rounds} rounds, in ms. \"far\" is the primary with a round trip for each exchange\n"
@@ -143,19 +163,24 @@ pub fn run(hosts: &Hosts, round_trip: Duration) -> String {
             ours / far
         ));
     }
-    let rates = Vec::from_iter((0..rounds).map(|_| {
-        let of_primary = together([primary; 3]);
-        of_primary.as_secs_f64() / together([0, 1, 2].map(member)).as_secs_f64()
-    }));
-    line(format!(
-        "batches of UPDATEs on three members at once: {:.2} of the primary's rate",
-        median(rates.into_iter())
-    ));
     table
 }
 
+/// How batches on all members at once compare with those on the primary.
+fn measure_together(hosts: &Hosts) -> String {
+    let rates = (0..setting("BENCH_ROUNDS", 5)).map(|_| {
+        let of_primary = together([&hosts.stock[0]; 3]);
+        of_primary.as_secs_f64() / together([0, 1, 2].map(|n| &hosts.members[n])).as_secs_f64()
+    });
+    let rate = median(rates);
+    let line =
+        format!("batches of UPDATEs on three members at once: {rate:.2} of the primary's rate");
+    println!("{line}");
+    line
+}
+
 /// Runs `work` while a client of each server writes single rows.
-fn beside_writers(servers: [&Server; 2], work: impl FnOnce()) {
+pub fn beside_writers(servers: [&Server; 2], work: impl FnOnce()) {
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for mut client in servers.map(connect) {

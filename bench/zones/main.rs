@@ -11,6 +11,7 @@ mod cpu_quota;
 #[path = "../delay_line.rs"]
 mod delay_line;
 mod disk;
+mod guesses;
 mod hosts;
 mod jobs;
 mod load;
@@ -54,7 +55,7 @@ fn main() {
     let is_wanted = |case: &Case| wanted.iter().any(|text| case.title().contains(text));
     if wanted
         .iter()
-        .any(|text| "bystanders jobs pauses".contains(text))
+        .any(|text| "bystanders guesses jobs pauses".contains(text))
     {
         let hosts = Hosts::make(Data::Small);
         wire.set_round_trip(2);
@@ -65,6 +66,7 @@ fn main() {
                 &(|| pauses::run(&hosts, &wire)) as &dyn Fn() -> String,
             ),
             ("jobs", &|| jobs::run(&hosts, round_trip)),
+            ("guesses", &|| guesses::run(&hosts, &wire)),
             ("bystanders", &|| bystanders::run(&hosts)),
         ] {
             if wanted.iter().any(|text| name.contains(text)) {
