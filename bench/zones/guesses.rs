@@ -12,7 +12,7 @@ use std::time::Instant;
 const SIZES: [u32; 3] = [5, 40, ROWS];
 const TABLES: &str = "SET search_path = jobs;
     CREATE TABLE late (id int4 PRIMARY KEY REFERENCES users DEFERRABLE INITIALLY DEFERRED);
-    CREATE TABLE loaded (id int4 PRIMARY KEY);
+    CREATE TABLE loaded (id int4 PRIMARY KEY REFERENCES users);
     CREATE TABLE lines (id int4 PRIMARY KEY REFERENCES audited ON DELETE CASCADE);
     INSERT INTO lines SELECT id FROM audited; ANALYZE lines";
 

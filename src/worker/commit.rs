@@ -48,7 +48,7 @@ pub fn pre_commit() -> Result<bool> {
         captured::add_step(&PinStep::Use {})?;
     }
     let Some(pending) = captured::take() else {
-        refusals::begin_end(End::Local);
+        refusals::begin_local_end();
         // The transaction has no changeset, but its client may have relied on rows that it has only
         // locked. So it must still have its locks.
         LOCKER.check()?;

@@ -133,6 +133,7 @@ fn seeds_with_group_locks() {
         "busy",
         "confirmed refusal",
         "wait for an ending holder",
+        "notice",
         "cancel",
         "timeout",
         "fenced",
@@ -359,7 +360,7 @@ fn plants_in_locks_are_caught() {
         (Plant::NoAnnouncement, "both hold", 2),
         (Plant::NoSearch, "the group never", 2),
         (Plant::EarlyAcknowledgement, "stale read", 3),
-        (Plant::SlowClock, "stale read", 162),
+        (Plant::SlowClock, "stale read", 179),
         (Plant::ValuesWithoutLease, "goes back", 26),
         (Plant::TrustsPrepared, "wrong verdict", 2),
         (Plant::TrustsExpelled, "wrong verdict", 5),
@@ -368,13 +369,14 @@ fn plants_in_locks_are_caught() {
         (Plant::KeepsPrefetched, "false deadlock", 16),
         (Plant::IgnoresOldMembers, "can't read", 1),
         (Plant::LoanWithoutList, "both hold", 2),
-        (Plant::LoanWithoutGid, "does not see", 14),
+        (Plant::LoanWithoutGid, "does not see", 210),
         (Plant::ReturnWithoutLocks, "both hold", 2),
         (Plant::ReturnWithoutGid, "does not see", 92),
         (Plant::ReturnsUsedValue, "goes back", 2),
         (Plant::RefusesFreeLocks, "without a rival", 2),
         (Plant::TrustsOwnCopy, "without a rival", 8),
-        (Plant::EndsUnmarked, "without a rival", 37),
+        (Plant::EndsUnmarked, "without a rival", 107),
+        (Plant::GivesNoNotice, "without a rival", 8),
     ] {
         // A plant may first show by another symptom.
         let shows = |seed: &u64| {

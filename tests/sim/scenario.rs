@@ -94,6 +94,8 @@ pub enum Plant {
     TrustsOwnCopy,
     /// A transaction is not marked as ending when its changeset is sent.
     EndsUnmarked,
+    /// A rollback gives no notice to the members that skip its rows without a question.
+    GivesNoNotice,
 }
 
 /// The kind of group that a seed runs.

@@ -123,6 +123,10 @@ pub enum Message {
     },
     /// The answer to that. The rows of those that have committed are free with `gid`.
     Confirmed { asker: Owner, since: u64, gid: Gid },
+    /// Says that a transaction of the sender ends without a changeset.
+    Notice { ticket: Ticket },
+    /// The answer to that.
+    Noted { ticket: Ticket },
 }
 
 variants!(Message {
@@ -153,6 +157,8 @@ variants!(Message {
     25 => Doubt { ticket, doubt },
     26 => Confirm { asker, doubt, slots },
     27 => Confirmed { asker, since, gid },
+    28 => Notice { ticket },
+    29 => Noted { ticket },
 });
 
 /// What a manager sends another in one go.

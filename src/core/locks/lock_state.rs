@@ -32,6 +32,8 @@ pub struct SharedLockState {
     pub(super) leads: AtomicBool,
     /// Set by statements that rely on the lease, and reset at each tick.
     pub(super) has_readers: AtomicBool,
+    /// Whether another member expects a notice before a transaction ends without a changeset.
+    pub(super) owes_notice: AtomicBool,
     /// The version of the directory.
     pub(super) version: AtomicU64,
     /// The token under which sessions take locks; 0 while they can take none.
@@ -84,6 +86,7 @@ impl Default for SharedLockState {
             serves_all: AtomicBool::default(),
             leads: AtomicBool::default(),
             has_readers: AtomicBool::default(),
+            owes_notice: AtomicBool::default(),
             version: AtomicU64::default(),
             fencing_token: AtomicU64::default(),
             waived: AtomicU64::default(),
@@ -129,6 +132,13 @@ impl SharedLockState {
     #[must_use]
     pub fn serves_all(&self) -> bool {
         self.serves_all.load(Relaxed)
+    }
+
+    /// Whether another member expects a notice before a transaction ends without a changeset. The
+    /// session marks its transaction as ending before it asks this.
+    #[must_use]
+    pub fn owes_notice(&self) -> bool {
+        self.owes_notice.load(SeqCst)
     }
 
     /// The version of the directory. It is no higher than that by which the next request is sent.

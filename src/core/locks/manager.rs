@@ -301,6 +301,8 @@ impl<S: Server> Manager<S> {
                 slots,
             } => self.asked_to_confirm(from, asker, doubt, slots),
             Message::Confirmed { asker, since, gid } => self.was_confirmed(from, asker, since, gid),
+            Message::Notice { ticket } => self.noticed(from, ticket),
+            Message::Noted { ticket } => self.noted(from, ticket),
             Message::Search { ticket } => self.search(from, ticket),
             Message::Survey { id, scope } => {
                 let findings = self.findings(scope);

@@ -220,6 +220,8 @@ pub enum Question {
         /// What the session may know.
         doubt: Doubt,
     },
+    /// Waits until no member relies on an earlier answer that this member's holders are running.
+    Notice {},
 }
 
 variants!(Question {
@@ -241,6 +243,7 @@ variants!(Question {
     16 => Borrow { space, is_sequence },
     17 => Return {},
     18 => Doubt { doubt },
+    19 => Notice {},
 });
 
 /// The answer to a [`Question`].

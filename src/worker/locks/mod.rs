@@ -54,7 +54,9 @@ pub fn request_done() {
 /// come first.
 pub fn aborts() {
     if TAKES_PART.get() == Some(true) {
-        refusals::begin_end(End::Local);
+        if !is_aborted() {
+            refusals::begin_local_end();
+        }
         with(|s| (s.transaction.is_aborted, s.transaction.rolls_back) = (true, true));
     }
 }
@@ -83,7 +85,7 @@ pub fn subtransaction_aborted(ended: u32) {
         with(|s| s.transaction.catalogs.subtransaction_aborted(ended));
         with(|s| s.transaction.advisory.retain(|_, first| *first < ended));
         turns::subtransaction_aborted();
-        LOCKER.subtransaction_aborted(ended, objects::stays);
+        run(LOCKER.subtransaction_aborted(ended, objects::stays));
         latch::stop_point(c"replication-savepoint-release");
     }
 }

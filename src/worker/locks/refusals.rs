@@ -47,3 +47,13 @@ pub fn begin_end(end: End) {
         LOCKER.begin_end(end, ends_advisory);
     }
 }
+
+/// [`begin_end`] for a whole transaction that is rolled back, or commits without a changeset.
+pub fn begin_local_end() {
+    begin_end(End::Local);
+    // The rows of a certified transaction are free with its GID.
+    if TAKES_PART.get() == Some(true) && matches!(channel::phase(), Phase::Open | Phase::Multicast)
+    {
+        run(LOCKER.give_notice());
+    }
+}

@@ -82,6 +82,10 @@ enum Returned {
     /// The job with this id, which began at this time.
     Collected(Outcome, u64, u64),
     Ended(Gid),
+    /// The other members know that the transaction is going to be rolled back.
+    Noticed {
+        exits: bool,
+    },
 }
 
 type Call = Pin<Box<dyn Future<Output = Result<Returned, Error>>>>;
@@ -297,6 +301,8 @@ impl Session {
                 self.roll_back(c);
             }
             Returned::Ended(gid) => self.ended(gid),
+            Returned::Noticed { exits: true } => self.exit(c),
+            Returned::Noticed { exits: false } => self.reveal_rollback(c),
         }
     }
 

@@ -153,6 +153,7 @@ impl<S: Server> Manager<S> {
         self.server
             .with_table(|table| table.withhold_advisory(withholds));
         (self.home, self.remote_locks) = (Home::new(self.me), RemoteLocks::new(self.me));
+        self.end_notices();
         (self.granting, self.refusals) = Default::default();
         (self.borrowing, self.lending) = Default::default();
         self.surveys.clear();

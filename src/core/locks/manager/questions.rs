@@ -67,6 +67,7 @@ impl<S: Server> Manager<S> {
             Question::Spread { gid } => self.spread(ticket, gid),
             _ if self.since() == 0 => self.answer(ticket, Answer::Lost {}),
             Question::Doubt { doubt } => self.note_doubt(ticket, doubt),
+            Question::Notice {} => self.give_notice(ticket),
             Question::Signal {
                 member,
                 pid,

@@ -15,6 +15,15 @@
 //!   lets go of it, and asks again.
 //! - What a silent member holds, and what is withheld after an expulsion, is busy without an
 //!   answer.
+//!
+//! A job queue skips rows all the time. So an answer for SKIP LOCKED *stands*, and serves all later
+//! such requests, until its member gives *notice*:
+//!
+//! - A commit with a changeset needs none. Its rows are free at a home that has delivered it.
+//! - A transaction that ends otherwise is marked as ending, and then waits until all members with a
+//!   standing answer have its notice. Only then does it reveal its end.
+//! - Either it sees that a member has asked, or that member's answer awaits it. An answer does not
+//!   stand if a notice has crossed its question.
 
 use super::Manager;
 use crate::ids::{Gid, MemberId};
@@ -22,9 +31,10 @@ use crate::limits::{NOWAIT_SILENCE_TICKS, SKIP_SILENCE_TICKS};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::Owner;
 use crate::locks::lock_state::{End, Progress};
-use crate::locks::request::Doubt;
+use crate::locks::request::{Answer, Doubt};
 use crate::locks::server::Server;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::SeqCst;
 
 /// The last doubt of a session, on a member that may refuse it a lock.
 #[derive(Debug)]
@@ -53,14 +63,32 @@ pub(super) struct State {
     own: BTreeMap<u32, (u64, Doubt)>,
     inquiries: BTreeMap<Owner, Inquiry>,
     owed: Vec<Owed>,
+    /// The members whose answers stand here.
+    standing: BTreeSet<MemberId>,
+    /// The questions whose answers will stand: to whom, for whom, and for which doubt.
+    to_stand: BTreeSet<(MemberId, Owner, u64)>,
+    /// The members at which an answer of this one may stand.
+    relying: BTreeSet<MemberId>,
+    /// The notices of sessions, each with the members that have not answered.
+    notices: Vec<(Ticket, BTreeSet<MemberId>)>,
 }
 
 impl State {
     pub fn is_idle(&self) -> bool {
-        self.owed.is_empty()
+        self.owed.is_empty() && self.notices.is_empty()
+    }
+
+    fn forget_standing(&mut self, member: MemberId) {
+        self.standing.remove(&member);
+        self.to_stand.retain(|(to, ..)| *to != member);
     }
 
     pub fn forget_member(&mut self, member: MemberId) {
+        self.forget_standing(member);
+        self.relying.remove(&member);
+        for (_, awaited) in &mut self.notices {
+            awaited.remove(&member);
+        }
         self.owed.retain(|owed| owed.to != member);
         self.inquiries.retain(|asker, _| asker.member != member);
         // It is asked again under its next fencing token.
@@ -132,9 +160,16 @@ impl<S: Server> Manager<S> {
             let Some(inquiry) = inquiry.filter(|i| !i.asked.contains_key(&member)) else {
                 continue;
             };
-            inquiry.asked.insert(member, None);
-            // An answer for SKIP LOCKED must also serve for rows that the statement meets later.
             let doubt = inquiry.doubt;
+            if !doubt.awaits_commits && self.refusals.standing.contains(&member) {
+                inquiry.asked.insert(member, Some(Gid::ZERO));
+                continue;
+            }
+            inquiry.asked.insert(member, None);
+            if !doubt.awaits_commits && member != self.me {
+                self.refusals.to_stand.insert((member, asker, doubt.since));
+            }
+            // An answer for SKIP LOCKED must also serve for rows that the statement meets later.
             let named = (rivals.iter()).filter(|r| doubt.awaits_commits && r.member == member);
             let slots = named.map(|rival| rival.slot).collect();
             let message = Message::Confirm {
@@ -160,10 +195,19 @@ impl<S: Server> Manager<S> {
     }
 
     pub(super) fn was_confirmed(&mut self, from: MemberId, asker: Owner, since: u64, gid: Gid) {
+        if self.refusals.to_stand.contains(&(from, asker, since)) {
+            self.refusals.forget_standing(from);
+            self.refusals.standing.insert(from);
+        }
         let inquiry = self.refusals.inquiries.get_mut(&asker);
         if let Some(inquiry) = inquiry.filter(|inquiry| inquiry.doubt.since == since) {
             inquiry.asked.insert(from, Some(gid));
         }
+    }
+
+    pub(super) fn noticed(&mut self, from: MemberId, ticket: Ticket) {
+        self.refusals.forget_standing(from);
+        self.send(from, Message::Noted { ticket });
     }
 }
 
@@ -176,6 +220,10 @@ impl<S: Server> Manager<S> {
         doubt: Doubt,
         mut slots: Vec<u32>,
     ) {
+        if !doubt.awaits_commits && to != self.me {
+            self.refusals.relying.insert(to);
+            self.server.lock_state().owes_notice.store(true, SeqCst);
+        }
         let pending = self.pending.keys().copied();
         let mut asking = Vec::from_iter(pending.filter(|slot| *slot < self.server.slots()));
         if slots.is_empty() {
@@ -210,8 +258,50 @@ impl<S: Server> Manager<S> {
         session.is_still_ending(progress) && (!session.watch() || session.is_still_ending(progress))
     }
 
+    pub(super) fn give_notice(&mut self, ticket: Ticket) {
+        // No answer to a question that the session has given up may follow.
+        self.flush(Ticket {
+            number: 0,
+            ..ticket
+        });
+        let relying = self.refusals.relying.clone();
+        for member in &relying {
+            self.send(*member, Message::Notice { ticket });
+        }
+        self.refusals.notices.push((ticket, relying));
+    }
+
+    /// The member's later questions come behind this answer.
+    pub(super) fn noted(&mut self, from: MemberId, ticket: Ticket) {
+        self.refusals.relying.remove(&from);
+        let notices = self.refusals.notices.iter_mut();
+        for (_, awaited) in notices.filter(|(of, _)| *of == ticket) {
+            awaited.remove(&from);
+        }
+    }
+
+    /// Called when the fencing token has ended, and with it all that others knew of this member.
+    pub(super) fn end_notices(&mut self) {
+        self.server.lock_state().owes_notice.store(false, SeqCst);
+        for (ticket, _) in std::mem::take(&mut self.refusals.notices) {
+            self.answer(ticket, Answer::Lost {});
+        }
+    }
+
+    fn answer_notices(&mut self) {
+        let lock_state = self.server.lock_state();
+        if self.refusals.relying.is_empty() && lock_state.owes_notice() {
+            lock_state.owes_notice.store(false, SeqCst);
+        }
+        let noted = (self.refusals.notices).extract_if(.., |(_, awaited)| awaited.is_empty());
+        for (ticket, _) in Vec::from_iter(noted) {
+            self.answer(ticket, Answer::Granted { gid: Gid::ZERO });
+        }
+    }
+
     /// Sends the answers that are due.
     pub(super) fn confirm(&mut self) {
+        self.answer_notices();
         for mut owed in std::mem::take(&mut self.refusals.owed) {
             for (slot, progress) in &mut owed.awaited {
                 progress.take_if(|progress| !self.is_still_ending(*slot, *progress));

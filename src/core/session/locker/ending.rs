@@ -2,7 +2,8 @@
 //!
 //! A transaction ends in this order, and other sessions run in between:
 //!
-//! 1. [`Locker::begin_end`], before anything reveals the end.
+//! 1. [`Locker::begin_end`], before anything reveals the end. Without a changeset,
+//!    [`Locker::give_notice`] follows.
 //! 2. The heap and the snapshots show it.
 //! 3. [`Locker::transaction_ended`] releases its rows.
 //! 4. PostgreSQL's lock manager releases its locks.
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 /// Longest wait for a home to confirm a release. No refusal relies on that wait.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longest wait for a notice. A member that does not answer loses its fencing token long before.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl<B: Backend> Locker<B> {
     /// Runs `body`, which releases locks, on the lock table. Does nothing if the session's fencing
@@ -64,13 +67,18 @@ impl<B: Backend> Locker<B> {
 
     /// Releases the locks of a subtransaction that was rolled back. If it had got a lock from the
     /// group and was still waiting for its counterpart, that is released unless it `stays`.
-    pub fn subtransaction_aborted(&self, ended: u32, stays: impl Fn(Lock) -> bool) {
+    pub async fn subtransaction_aborted(&self, ended: u32, stays: impl Fn(Lock) -> bool) {
+        let kept = self.with(|s| s.transaction.marks.rolled_back(ended));
         // Keep the prefetched locks if only an outer level has asked for them. A statement may
         // catch an error for each of its rows, and still needs the locks of the later rows.
-        if self.with(|s| s.prefetch.subtransaction >= ended) {
+        let has_prefetched = self.with(|s| s.prefetch.subtransaction >= ended);
+        if has_prefetched || kept.is_some() {
+            self.give_notice().await;
+        }
+        if has_prefetched {
             self.release_prefetched();
         }
-        if let Some(kept) = self.with(|s| s.transaction.marks.rolled_back(ended)) {
+        if let Some(kept) = kept {
             self.release_rows(kept);
         }
         if let Some(lock) = self.with(|s| s.newest.take()).filter(|lock| !stays(*lock)) {
@@ -96,6 +104,22 @@ impl<B: Backend> Locker<B> {
         self.0
             .backend_state(self.0.slot())
             .begin_end(end, ends_advisory);
+    }
+
+    /// Whether [`Locker::give_notice`] would wait.
+    pub fn owes_notice(&self) -> bool {
+        self.has_asked_for_rows() && self.0.lock_state().owes_notice()
+    }
+
+    /// Called when rows are going to be released without a changeset, after [`Locker::begin_end`].
+    /// Waits until no other member skips them without a question (`locks/manager/refusals.rs`).
+    pub async fn give_notice(&self) {
+        if self.owes_notice() {
+            let _trip = self.0.trip(Purpose::Release);
+            self.0
+                .ask_quietly(Question::Notice {}, NOTICE_TIMEOUT)
+                .await;
+        }
     }
 
     /// Called when a transaction has ended at all levels, before its locks of this server end.

@@ -138,6 +138,25 @@ impl Session {
         if c.plant != Plant::EndsUnmarked {
             self.locker.begin_end(End::Local, true);
         }
+        if !self.gives_notice(c, false) {
+            self.reveal_rollback(c);
+        }
+    }
+
+    /// Begins the wait for a notice, if one is due. The session `exits` afterwards, or rolls back.
+    fn gives_notice(&mut self, c: &mut Context<'_>, exits: bool) -> bool {
+        let is_due = self.locker.owes_notice() && c.plant != Plant::GivesNoNotice;
+        if is_due {
+            c.check.count("notice");
+            self.execute(c, (Statement::default(), 0), async move |locker| {
+                locker.give_notice().await;
+                Ok(Returned::Noticed { exits })
+            });
+        }
+        is_due
+    }
+
+    pub(super) fn reveal_rollback(&mut self, c: &mut Context<'_>) {
         (c.check.rivals).reveals((c.site, self.slot), Reveal::Rollback(c.now));
         self.end_in_heap(c, Gid::ZERO);
     }
@@ -176,6 +195,15 @@ impl Session {
             c.told.push(Message::Abandon(self.number));
         }
         (self.call, self.state) = (None, State::Ready);
+        self.locker.withdraw_question();
+        self.locker.begin_end(End::Local, true);
+        if !self.gives_notice(c, true) {
+            self.exit(c);
+        }
+    }
+
+    pub(super) fn exit(&mut self, c: &mut Context<'_>) {
+        self.state = State::Ready;
         (c.check.rivals).reveals((c.site, self.slot), Reveal::Rollback(c.now));
         self.end_locally(c);
         if self.locker.leave() {
