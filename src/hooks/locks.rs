@@ -56,6 +56,11 @@ extern "C" fn pgr_do_aborts() {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_aborts_subtransaction(id: sys::SubTransactionId) {
+    boundary_nofail(|| crate::worker::locks::aborts_subtransaction(id));
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_goes_on() {
     boundary_nofail(crate::worker::locks::goes_on);
 }

@@ -6,7 +6,7 @@ use crate::commands::exports;
 use crate::member::collations;
 use crate::member::resync::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
-use crate::pg::{backend, guess, snapshots, sys, transaction};
+use crate::pg::{guess, snapshots, sys, transaction};
 use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
 use crate::worker::large;
@@ -88,9 +88,6 @@ extern "C" fn on_subxact(
             ending::subtransaction_aborted(ended);
             victim::subtransaction_aborted();
             worker::ahead::subtransaction_aborted(ended);
-            if backend::is_exiting() {
-                locks::aborts();
-            }
             // The id must have ended before the first of the locks does.
             if locks::is_aborted() {
                 worker::group_xid::ended();

@@ -42,6 +42,11 @@ impl<M: Copy> Savepoints<M> {
         self.pop_from(ended).map(|(_, mark)| mark)
     }
 
+    /// Whether a subtransaction or one of its children has a mark.
+    pub fn has_any_since(&self, id: u32) -> bool {
+        self.stack.last().is_some_and(|(of, _)| *of >= id)
+    }
+
     /// All marks, outermost first.
     pub fn open(&self) -> impl Iterator<Item = M> {
         self.stack.iter().map(|(_, mark)| *mark)

@@ -3,7 +3,7 @@
 use super::session::{Transaction, takes_part, with};
 use super::{advisory, ask, unasked};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, group_locks, guc, news, shmem, sys, transaction, victim};
+use crate::pg::{backend, elog, group_locks, guc, news, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::worker::errors::{busy, locks_lost, serialization, unavailable};
@@ -272,7 +272,14 @@ impl Backend for Process {
     }
 
     async fn ask_quietly(&self, question: Question, limit: Duration) {
+        let since = Instant::now();
         let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LOCK_RELEASE).at_most(limit);
-        ask::ask_quietly(question, wait, || false);
+        ask::ask_quietly(question, wait, || !channel::has_coordinator());
+        if matches!(question, Question::Notice {}) && since.elapsed() >= limit {
+            elog::log(
+                sys::WARNING,
+                "other members of the replication group may still skip the rows that this transaction has released",
+            );
+        }
     }
 }

@@ -22,7 +22,7 @@ pub mod unasked;
 
 pub use advisory::end_if_lost;
 
-use crate::pg::{backend, group_locks, latch};
+use crate::pg::{backend, group_locks, guess, latch};
 use crate::process::channel::slot;
 use locker::{LOCKER, run};
 use pgr_core::changeset::Key;
@@ -61,6 +61,24 @@ pub fn aborts() {
     }
 }
 
+/// Called when a subtransaction is about to be rolled back.
+pub fn aborts_subtransaction(id: u32) {
+    if backend::is_exiting() {
+        aborts();
+    }
+    // A guess has taken no lock of the group. A transaction that is ending must go on being so.
+    if TAKES_PART.get() != Some(true) || guess::has_succeeded() || is_aborted() {
+        return;
+    }
+    if slot().backend_state.progress().end().is_none() {
+        refusals::begin_end(End::Local);
+        with(|s| s.transaction.rolls_back = true);
+    }
+    if LOCKER.has_rows_since(id) {
+        run(LOCKER.give_notice());
+    }
+}
+
 /// Whether [`aborts`] was called for the current transaction.
 #[must_use]
 pub fn is_aborted() -> bool {
@@ -76,16 +94,11 @@ pub fn subtransaction_committed(ended: u32, parent: u32) {
 /// Releases the row locks of a subtransaction that was rolled back.
 pub fn subtransaction_aborted(ended: u32) {
     if TAKES_PART.get() == Some(true) {
-        // A transaction that is ending already must go on being so.
-        if slot().backend_state.progress().end().is_none() {
-            refusals::begin_end(End::Local);
-            with(|s| s.transaction.rolls_back = true);
-        }
         with(|s| s.transaction.deferrable.subtransaction_aborted(ended));
         with(|s| s.transaction.catalogs.subtransaction_aborted(ended));
         with(|s| s.transaction.advisory.retain(|_, first| *first < ended));
         turns::subtransaction_aborted();
-        run(LOCKER.subtransaction_aborted(ended, objects::stays));
+        LOCKER.subtransaction_aborted(ended, objects::stays);
         latch::stop_point(c"replication-savepoint-release");
     }
 }

@@ -5,8 +5,9 @@ use super::{
     TABLE, Waiting, await_any, fails, go_on, number, outcome_beside, run, session, watcher,
 };
 use crate::held::{Held, await_waiting};
+use local_group::server::{StopMode, wait_for};
 use nix::sys::signal::Signal;
-use support::TestGroup;
+use support::{TIMEOUT, TestGroup};
 
 const OBJECTS: &str =
     "CREATE EXTENSION injection_points; CREATE TABLE locked (); CREATE TABLE read ();
@@ -238,6 +239,42 @@ fn the_rows_of_a_large_transaction_are_free_at_once() {
         run(&mut rival, "ROLLBACK");
         waiting.ends_with("00000");
     }
+}
+
+#[test]
+fn a_rollback_shows_nowhere_before_its_notice_and_holds_up_no_shutdown() {
+    let init = format!("{TABLE} CREATE EXTENSION pgrowlocks");
+    let group = with_home("endings-notice", &init);
+    let hold = |id| format!("BEGIN; SAVEPOINT s; SELECT FROM t WHERE id = {id} FOR UPDATE");
+    let (mut rival, _idle) = (session(&group, 2, &hold(2)), session(&group, 2, &hold(3)));
+    assert_eq!(outcome_beside(&group, 3, SKIPPED[0].0, || ()), "");
+    let (mut reader, others) = (watcher(&group, 2), [&group.servers[0], &group.servers[2]]);
+    let signal = |signal| {
+        for server in others {
+            server.signal_all(signal).expect("a signal");
+        }
+    };
+    signal(Signal::SIGSTOP);
+    let rollback = std::thread::spawn(move || rival.batch_execute("ROLLBACK TO s"));
+    // The wait ends when the member finds itself alone.
+    let seen = "SELECT count(*) FILTER (WHERE wait_event = 'ReplicationLockRelease'), max(n)
+        FROM (SELECT count(*) AS n FROM pgrowlocks('t')) l, pg_stat_activity";
+    let look = || {
+        let row = reader
+            .query_one(seen, &[])
+            .ok()
+            .filter(|row| row.get::<_, i64>(0) > 0);
+        (row.is_some() || rollback.is_finished()).then(|| row.map(|row| row.get::<_, i64>(1)))
+    };
+    let locked = wait_for(TIMEOUT, look);
+    let stopped = group.servers[1].stop(StopMode::Fast);
+    signal(Signal::SIGCONT);
+    stopped.expect("a shutdown");
+    assert_eq!(locked, Some(Some(2)));
+    let gave_up = "may still skip the rows";
+    assert!(!group.servers[1].log_tail(200).contains(gave_up));
+    group.start(2);
+    group.allow_lost_locks();
 }
 
 #[test]

@@ -65,20 +65,20 @@ impl<B: Backend> Locker<B> {
         self.with(|s| s.transaction.marks.released(ended, parent));
     }
 
+    /// Whether the rollback of a subtransaction may release rows.
+    pub fn has_rows_since(&self, id: u32) -> bool {
+        self.with(|s| s.prefetch.subtransaction >= id || s.transaction.marks.has_any_since(id))
+    }
+
     /// Releases the locks of a subtransaction that was rolled back. If it had got a lock from the
     /// group and was still waiting for its counterpart, that is released unless it `stays`.
-    pub async fn subtransaction_aborted(&self, ended: u32, stays: impl Fn(Lock) -> bool) {
-        let kept = self.with(|s| s.transaction.marks.rolled_back(ended));
+    pub fn subtransaction_aborted(&self, ended: u32, stays: impl Fn(Lock) -> bool) {
         // Keep the prefetched locks if only an outer level has asked for them. A statement may
         // catch an error for each of its rows, and still needs the locks of the later rows.
-        let has_prefetched = self.with(|s| s.prefetch.subtransaction >= ended);
-        if has_prefetched || kept.is_some() {
-            self.give_notice().await;
-        }
-        if has_prefetched {
+        if self.with(|s| s.prefetch.subtransaction >= ended) {
             self.release_prefetched();
         }
-        if let Some(kept) = kept {
+        if let Some(kept) = self.with(|s| s.transaction.marks.rolled_back(ended)) {
             self.release_rows(kept);
         }
         if let Some(lock) = self.with(|s| s.newest.take()).filter(|lock| !stays(*lock)) {

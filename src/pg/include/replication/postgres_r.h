@@ -1003,6 +1003,16 @@ pgr_aborts(void)
 		pgr_do_aborts();
 }
 
+/* A subtransaction is about to be rolled back.  Raises nothing. */
+extern void pgr_do_aborts_subtransaction(SubTransactionId id);
+
+static inline void
+pgr_aborts_subtransaction(SubTransactionId id)
+{
+	if (unlikely(pgr_takes_locks))
+		pgr_do_aborts_subtransaction(id);
+}
+
 /* Subtransactions have released their locks, and their parent goes on.  Raises nothing. */
 extern void pgr_do_goes_on(void);
 
