@@ -4,17 +4,12 @@
 use super::guard::{self, Result};
 use super::heap::{Slot, Snapshot};
 use super::relation::{Handle, Tuple};
+use super::scan::pages_used;
 use super::sys;
 use std::ptr;
 
 /// A page of an index counts as so many entries, even if none of them matches.
 const ENTRIES_OF_PAGE: usize = 16;
-
-/// The pages that this process has used so far.
-fn pages() -> usize {
-    // SAFETY: counters of this process.
-    unsafe { (sys::pgBufferUsage.shared_blks_hit + sys::pgBufferUsage.shared_blks_read) as usize }
-}
 
 /// How an index is searched. It is valid as long as its memory context, and its open relations.
 #[derive(Clone, Copy)]
@@ -32,12 +27,12 @@ impl Probe {
 
     /// Begins to search for a row, which must stay in place until the scan ends.
     pub fn begin(self, row: Tuple, snapshot: Snapshot) -> Result<ProbeScan> {
-        let (mut entries, before) = (0, pages());
+        let (mut entries, before) = (0, pages_used());
         // SAFETY: a live probe, tuple and snapshot.
         let scan = guard::call(ptr::null_mut(), |out, e| unsafe {
             sys::pgr_shim_probe_begin(self.0, row.0, snapshot.0, &raw mut entries, out, e)
         })?;
-        let entries = (entries as usize).max((pages() - before) * ENTRIES_OF_PAGE);
+        let entries = (entries as usize).max((pages_used() - before) * ENTRIES_OF_PAGE);
         Ok(ProbeScan { scan, entries })
     }
 }
@@ -53,13 +48,13 @@ pub struct ProbeScan {
 impl ProbeScan {
     /// Puts the next row into a buffered slot. Returns false if there is none.
     pub fn next(&mut self, slot: Slot) -> Result<bool> {
-        let before = pages();
+        let before = pages_used();
         // SAFETY: the scan is open, the slot alive.
         let is_found = guard::call(false, |out, e| unsafe {
             sys::pgr_shim_probe_next(self.scan, slot.0, out, e)
         })?;
         // One page is that of the row.
-        self.entries += (pages() - before).saturating_sub(1) * ENTRIES_OF_PAGE;
+        self.entries += (pages_used() - before).saturating_sub(1) * ENTRIES_OF_PAGE;
         Ok(is_found)
     }
 

@@ -118,6 +118,13 @@ pub fn pages_read() -> i64 {
     unsafe { sys::pgBufferUsage.shared_blks_read }
 }
 
+/// How many pages of shared buffers this process has used.
+#[must_use]
+pub fn pages_used() -> usize {
+    // SAFETY: reads a variable of this process.
+    (pages_read() + unsafe { sys::pgBufferUsage.shared_blks_hit }) as usize
+}
+
 /// A search for one row by all columns of a B-tree, none of which is null. It begins where the last
 /// search ended. It lives in the memory context in which it was created.
 pub struct Finger(*mut sys::PgrFinger);

@@ -144,8 +144,7 @@ pub fn spread(gid: Gid) {
     if is_awaited() && !is_acknowledged(gid) {
         channel::attach(false);
         let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY).or_interrupt();
-        let gives_up = || is_acknowledged(gid) || !channel::has_coordinator();
-        ask::ask_quietly(Question::Spread { gid }, wait, gives_up);
+        ask::ask_quietly(Question::Spread { gid }, wait, || is_acknowledged(gid));
     }
 }
 
@@ -153,9 +152,7 @@ pub fn spread(gid: Gid) {
 /// helper. Returns false if `wait` has given up.
 pub fn spread_delivered(gid: Gid, wait: Wait) -> bool {
     // Even if the others have promised it, this member must do so, too.
-    ask::ask_quietly(Question::Spread { gid }, wait, || {
-        !channel::has_coordinator()
-    });
+    ask::ask_quietly(Question::Spread { gid }, wait, || false);
     is_acknowledged(gid)
 }
 

@@ -221,10 +221,10 @@ pub fn ended() {
     }
 }
 
-/// Waits until no new snapshot on any member lists the transaction as running. A transaction that
-/// a helper has aborted is in that helper's way, and so does not wait.
+/// Waits until no new snapshot on any member lists the transaction as running. This waits for no
+/// helper, so a transaction that is in a helper's way can do it, too.
 fn await_rollback(sent: &detached::Sent) {
-    if !fresh::is_awaited() || state::transaction(|t| t.doomed != 0) {
+    if !fresh::is_awaited() {
         return;
     }
     let since = Instant::now();

@@ -50,7 +50,15 @@ impl Drop for Held<'_> {
             return;
         }
         await_waiting(group, member, point);
-        group.watcher(member).batch_execute(&sql).expect(&sql);
+        let mut watcher = group.watcher(member);
+        watcher.batch_execute(&sql).expect(&sql);
+        // A wake-up lets only one process go on. It fails if that has gone meanwhile.
+        let next = format!(
+            "SELECT injection_points_wakeup('{point}') FROM pg_stat_get_activity(NULL)
+             WHERE wait_event = '{point}' LIMIT 1"
+        );
+        let are_gone = || watcher.query(&next, &[]).ok().filter(Vec::is_empty);
+        wait_for(TIMEOUT, are_gone).expect(&next);
     }
 }
 

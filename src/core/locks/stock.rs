@@ -369,6 +369,12 @@ impl Stocks<'_> {
         Some(stock.next)
     }
 
+    /// Whether SQL has shown the last value that was handed out.
+    pub(super) fn is_last_shown(&mut self, space: Space) -> bool {
+        let StockCell { stock, shown, .. } = self.whole_cell(space);
+        *shown == (stock.since, stock.next)
+    }
+
     /// Whether this member knows in this epoch how many values are used.
     pub(super) fn is_known(&mut self, space: Space, epoch: u64) -> bool {
         self.cell(space).epoch == epoch

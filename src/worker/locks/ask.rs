@@ -42,8 +42,9 @@ pub(super) fn answer(wanted: u64) -> Option<Answer> {
 pub fn ask_quietly(question: Question, wait: Wait, gives_up: impl Fn() -> bool) {
     let number = next_number();
     if channel::has_coordinator() && send(number, question) {
+        let is_over = || gives_up() || !channel::has_coordinator() || backend::is_terminated();
         wait.while_member(RequiredState::Granting)
-            .until_quietly(|| answer(number).is_some() || gives_up() || backend::is_terminated());
+            .until_quietly(|| answer(number).is_some() || is_over());
     }
 }
 

@@ -3,7 +3,7 @@
 use super::session::{Transaction, takes_part, with};
 use super::{advisory, ask, unasked};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, elog, group_locks, guc, news, shmem, sys, transaction, victim};
+use crate::pg::{backend, group_locks, guc, news, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::worker::errors::{busy, locks_lost, serialization, unavailable};
@@ -112,8 +112,7 @@ impl Backend for Process {
                 with(|s| {
                     s.transaction = Transaction {
                         catalogs: s.transaction.catalogs,
-                        rolls_back: s.transaction.rolls_back,
-                        is_aborted: s.transaction.is_aborted,
+                        rollback: s.transaction.rollback,
                         ..Transaction::new()
                     };
                 });
@@ -271,15 +270,8 @@ impl Backend for Process {
         ask::await_grant(gid)
     }
 
-    async fn ask_quietly(&self, question: Question, limit: Duration) {
-        let since = Instant::now();
+    async fn ask_quietly(&self, question: Question, limit: Option<Duration>) {
         let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LOCK_RELEASE).at_most(limit);
-        ask::ask_quietly(question, wait, || !channel::has_coordinator());
-        if matches!(question, Question::Notice {}) && since.elapsed() >= limit {
-            elog::log(
-                sys::WARNING,
-                "other members of the replication group may still skip the rows that this transaction has released",
-            );
-        }
+        ask::ask_quietly(question, wait, || false);
     }
 }

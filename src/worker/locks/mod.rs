@@ -28,7 +28,7 @@ use locker::{LOCKER, run};
 use pgr_core::changeset::Key;
 use pgr_core::locks::key::Lock;
 use pgr_core::locks::lock_state::End;
-use session::{TAKES_PART, Transaction, with};
+use session::{Rollback, TAKES_PART, Transaction, with};
 use std::sync::atomic::Ordering;
 
 /// Called when a transaction has ended at all levels, before its locks of this server end.
@@ -57,7 +57,7 @@ pub fn aborts() {
         if !is_aborted() {
             refusals::begin_local_end();
         }
-        with(|s| (s.transaction.is_aborted, s.transaction.rolls_back) = (true, true));
+        with(|s| s.transaction.rollback = Rollback::All);
     }
 }
 
@@ -72,7 +72,7 @@ pub fn aborts_subtransaction(id: u32) {
     }
     if slot().backend_state.progress().end().is_none() {
         refusals::begin_end(End::Local);
-        with(|s| s.transaction.rolls_back = true);
+        with(|s| s.transaction.rollback = Rollback::Subtransactions);
     }
     if LOCKER.has_rows_since(id) {
         run(LOCKER.give_notice());
@@ -82,7 +82,7 @@ pub fn aborts_subtransaction(id: u32) {
 /// Whether [`aborts`] was called for the current transaction.
 #[must_use]
 pub fn is_aborted() -> bool {
-    with(|s| s.transaction.is_aborted)
+    with(|s| s.transaction.rollback == Rollback::All)
 }
 
 /// Gives the locks of a released subtransaction to its parent.
@@ -105,7 +105,8 @@ pub fn subtransaction_aborted(ended: u32) {
 
 /// Called when subtransactions were rolled back, and their locks of this server have ended.
 pub fn goes_on() {
-    if !is_aborted() && with(|s| std::mem::take(&mut s.transaction.rolls_back)) {
+    if with(|s| s.transaction.rollback == Rollback::Subtransactions) {
+        with(|s| s.transaction.rollback = Rollback::Nothing);
         run(LOCKER.goes_on());
     }
 }

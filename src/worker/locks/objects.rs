@@ -2,7 +2,7 @@
 //! objects, and advisory ones. In this file, "the lock manager" is PostgreSQL's.
 
 use super::locker::{self, LOCKER, run};
-use super::session::{check_alone, takes_part, with};
+use super::session::{Rollback, check_alone, takes_part, with};
 use super::{advisory, prepared, refusals, unasked};
 use crate::capture::prepare;
 use crate::capture::scope::{self, Scope};
@@ -238,7 +238,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     if channel::phase() == Phase::Open {
         if unasked::is_releasing() {
             LOCKER.wake_manager();
-        } else if !with(|s| s.unlocks_all || s.transaction.rolls_back) {
+        } else if !with(|s| s.unlocks_all || s.transaction.rollback != Rollback::Nothing) {
             locker::flush();
         }
     } else if slot().backend_state.take_watch() {

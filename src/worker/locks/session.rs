@@ -50,6 +50,14 @@ pub(super) struct WriteTurn {
     pub changes: u64,
 }
 
+/// What is being rolled back. One message tells the group of all locks that end with it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rollback {
+    Nothing,
+    Subtransactions,
+    All,
+}
+
 /// The part of [`Session`] that ends with a transaction.
 pub(super) struct Transaction {
     /// The row locks that an optimistic transaction asks for only at COMMIT.
@@ -67,10 +75,7 @@ pub(super) struct Transaction {
     /// subtransaction that has asked first.
     pub(super) advisory: BTreeMap<Lock, u32>,
     pub(super) catalogs: catalog_uses::Uses,
-    /// Whether subtransactions are releasing their locks. One message tells the group of them all.
-    pub(super) rolls_back: bool,
-    /// Whether all its levels are being rolled back.
-    pub(super) is_aborted: bool,
+    pub(super) rollback: Rollback,
 }
 
 impl Transaction {
@@ -83,8 +88,7 @@ impl Transaction {
             deferrable: deferrable::Values::new(),
             advisory: BTreeMap::new(),
             catalogs: catalog_uses::Uses::NONE,
-            rolls_back: false,
-            is_aborted: false,
+            rollback: Rollback::Nothing,
         }
     }
 }

@@ -7,6 +7,7 @@ use super::{
 use crate::held::{Held, await_waiting};
 use local_group::server::{StopMode, wait_for};
 use nix::sys::signal::Signal;
+use postgres::Client;
 use support::{TIMEOUT, TestGroup};
 
 const OBJECTS: &str =
@@ -40,13 +41,28 @@ fn group(name: &str) -> TestGroup {
     with_home(name, &format!("{TABLE} {OBJECTS}"))
 }
 
+/// The outcome of a query on one member, while the `end` of a rival on another stands at a point.
+fn outcome_within(
+    group: &TestGroup,
+    (holder, rival, end): (usize, &mut Client, &str),
+    point: &str,
+    (asker, sql): (usize, &str),
+) -> String {
+    let stop =
+        format!("SELECT injection_points_set_local(), injection_points_attach('{point}', 'wait')");
+    let stands = format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{point}'");
+    run(rival, &stop);
+    std::thread::scope(|scope| {
+        scope.spawn(|| run(rival, end));
+        await_any(&mut watcher(group, holder), &stands);
+        outcome_beside(group, asker, sql, || go_on(group, holder, point))
+    })
+}
+
 #[test]
 fn a_transaction_that_has_ended_in_its_heap_has_ended_everywhere() {
     const POINT: &str = "replication-lock-release";
     let group = group("endings-local");
-    let stop =
-        format!("SELECT injection_points_set_local(), injection_points_attach('{POINT}', 'wait')");
-    let stands = format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{POINT}'");
     // Member 1 is the home.
     for (holder, asker, end) in [
         (2, 1, "ROLLBACK"),
@@ -60,12 +76,8 @@ fn a_transaction_that_has_ended_in_its_heap_has_ended_everywhere() {
             .into_iter()
             .filter(|(sql, _)| holder != asker || !sql.contains("LOCK read"));
         for (sql, wanted) in told.chain(SKIPPED).chain(past_reader) {
-            let mut rival = session(&group, holder, &format!("{HOLD}; {stop}"));
-            let found = std::thread::scope(|scope| {
-                scope.spawn(|| run(&mut rival, end));
-                await_any(&mut watcher(&group, holder), &stands);
-                outcome_beside(&group, asker, sql, || go_on(&group, holder, POINT))
-            });
+            let mut rival = session(&group, holder, HOLD);
+            let found = outcome_within(&group, (holder, &mut rival, end), POINT, (asker, sql));
             assert_eq!(found, wanted, "{sql}, on {asker} after {end} on {holder}");
         }
     }
@@ -75,9 +87,6 @@ fn a_transaction_that_has_ended_in_its_heap_has_ended_everywhere() {
 fn the_locks_of_a_savepoint_end_at_one_moment() {
     const POINT: &str = "replication-savepoint-release";
     let group = group("endings-savepoint");
-    let stop =
-        format!("SELECT injection_points_set_local(), injection_points_attach('{POINT}', 'wait')");
-    let stands = format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{POINT}'");
     let within = HOLD.replace("BEGIN;", "BEGIN; INSERT INTO log VALUES (1); SAVEPOINT s;");
     let before = format!("{HOLD}; SAVEPOINT s; SAVEPOINT t");
     let nested = format!("{within}; SAVEPOINT t");
@@ -87,12 +96,8 @@ fn the_locks_of_a_savepoint_end_at_one_moment() {
         (2, 3, &before, "ROLLBACK"),
     ] {
         for (sql, wanted) in TOLD.into_iter().chain(SKIPPED).chain([PAST_READER]) {
-            let mut rival = session(&group, holder, &format!("{hold}; {stop}"));
-            let found = std::thread::scope(|scope| {
-                scope.spawn(|| run(&mut rival, end));
-                await_any(&mut watcher(&group, holder), &stands);
-                outcome_beside(&group, asker, sql, || go_on(&group, holder, POINT))
-            });
+            let mut rival = session(&group, holder, hold);
+            let found = outcome_within(&group, (holder, &mut rival, end), POINT, (asker, sql));
             assert_eq!(found, wanted, "{sql}, on {asker} after {end} on {holder}");
             run(&mut rival, "ROLLBACK");
         }
@@ -131,7 +136,11 @@ fn a_waiter_that_is_terminated_within_a_savepoint_gets_no_lock() {
 
 #[test]
 fn no_snapshot_lists_a_transaction_that_is_known_to_be_rolled_back() {
+    // A helper aborts the first for the second.
+    const OPTIMIST: &str = "SET replication_row_locks = commit; BEGIN; UPDATE t SET v = 1";
+    const RIVAL: &str = "UPDATE t SET v = 2";
     let group = group("endings-id");
+    group.allow_blockers();
     // The reader has its answer, or waits for what its member has not applied.
     let is_past =
         "SELECT (count(*) = 0)::int4 FROM pg_stat_activity WHERE query ~ 'snapshot_[x]min'
@@ -142,6 +151,7 @@ fn no_snapshot_lists_a_transaction_that_is_known_to_be_rolled_back() {
         (2, "BEGIN; SAVEPOINT s", "ROLLBACK"),
         (1, "BEGIN", "SELECT 1 / 0"),
         (3, "BEGIN", ""),
+        (3, OPTIMIST, RIVAL),
         (
             2,
             "CREATE TEMP TABLE mine (); COMMIT; BEGIN; SAVEPOINT s",
@@ -162,12 +172,41 @@ fn no_snapshot_lists_a_transaction_that_is_known_to_be_rolled_back() {
             let _held = Held::commits(&group, reader);
             match end {
                 "" => drop(holder),
+                RIVAL => group.execute(1, RIVAL),
                 _ => assert_eq!(holder.batch_execute(end).is_ok(), end == "ROLLBACK"),
             }
             await_any(&mut watcher(&group, reader), is_past);
         });
         assert_eq!(found, "t", "on {reader} after {begin}; {end}");
     }
+}
+
+#[test]
+fn a_rollback_that_cannot_reach_the_group_says_so() {
+    let group = group("endings-warning");
+    let mut holder = session(&group, 2, "BEGIN; SELECT pg_current_xact_id()");
+    let (cancel, server) = (holder.cancel_token(), &group.servers[1]);
+    let signal = |signal| {
+        for other in [0, 2] {
+            group.servers[other].signal_all(signal).expect("a signal");
+        }
+    };
+    signal(Signal::SIGSTOP);
+    std::thread::scope(|scope| {
+        let rollback = scope.spawn(|| holder.batch_execute("ROLLBACK"));
+        wait_for(TIMEOUT, || {
+            cancel.cancel_query(postgres::NoTls).expect("a request");
+            rollback.is_finished().then_some(())
+        })
+    })
+    .expect("the cancel ends the wait");
+    signal(Signal::SIGCONT);
+    assert!(
+        server
+            .log_tail(100)
+            .contains("may still show it as running")
+    );
+    group.allow_lost_locks();
 }
 
 #[test]
@@ -271,8 +310,6 @@ fn a_rollback_shows_nowhere_before_its_notice_and_holds_up_no_shutdown() {
     signal(Signal::SIGCONT);
     stopped.expect("a shutdown");
     assert_eq!(locked, Some(Some(2)));
-    let gave_up = "may still skip the rows";
-    assert!(!group.servers[1].log_tail(200).contains(gave_up));
     group.start(2);
     group.allow_lost_locks();
 }

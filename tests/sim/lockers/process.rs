@@ -348,10 +348,10 @@ impl Backend for Process {
         found.await?.ok_or(Error::Failed(Failure::Unavailable))
     }
 
-    async fn ask_quietly(&self, question: Question, limit: Duration) {
+    async fn ask_quietly(&self, question: Question, limit: Option<Duration>) {
         let number = self.next_number();
         self.send(number, question);
-        let answered = self.sleep_until(Some(limit), false, || Ok(self.reply(number)));
+        let answered = self.sleep_until(limit, false, || Ok(self.reply(number)));
         answered.await.expect("nothing fails this wait");
     }
 }

@@ -19,6 +19,7 @@ use crate::locks::request::{Answer, WaitPolicy};
 use crate::locks::server::Server;
 use crate::locks::stock::Cursor;
 use crate::locks::survey::LockWait;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -384,21 +385,17 @@ impl<S: Server> Manager<S> {
         let mut answers = Answers::new();
         let has_news = std::mem::take(&mut self.granting.has_news);
         let mut deferred = std::mem::take(&mut self.granting.deferred);
-        let served = deferred.extract_if(.., |Waiter { owner, request, .. }| {
+        let due = deferred.extract_if(.., |Waiter { owner, request, .. }| {
             let is_lent = |lock: &Lock| self.lending.in_way(owner.member, lock.key).is_some();
             self.is_served(request.locks.space()) && !request.locks.iter().any(is_lent)
         });
-        let mut served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
-        debug_assert!(
-            (served.iter()).all(|waiter| self.is_home_of(waiter.request.locks.space())),
-            "a request is not at its home: {served:?}"
-        );
         // Each grant may change who is in the way of a doubted request, so these come last.
-        let mut doubted = Vec::new();
-        let is_doubted = |waiter: &Waiter| self.is_doubted(waiter.owner, waiter.number);
-        while let Some(at) = served.iter().position(is_doubted) {
-            doubted.push(served.remove(at));
-        }
+        let (doubted, served): (SmallVec<[Waiter; 2]>, _) =
+            due.partition(|waiter| self.is_doubted(waiter.owner, waiter.number));
+        debug_assert!(
+            (served.iter().chain(&doubted)).all(|w| self.is_home_of(w.request.locks.space())),
+            "a request is not at its home: {served:?}, {doubted:?}"
+        );
         if !served.is_empty() || self.home.has_work() {
             self.server.with_table(|table| {
                 self.home.serve(table, &mut answers);

@@ -300,6 +300,10 @@ impl<S: Server> Manager<S> {
             return;
         };
         let values = self.server.with_table(|table| {
+            // The borrower would add unused values that come right before its own.
+            if table.stocks.is_last_shown(space) {
+                return None;
+            }
             let values = table
                 .stocks
                 .draw(space, epoch, bounds::LOCKS_IN_SLICE.get() as u32);

@@ -160,5 +160,5 @@ pub trait Backend {
     /// Waits until the server shows a GID.
     fn await_visible(&self, gid: Gid) -> impl Future<Output = Result<(), Self>>;
     /// Sends a question, and waits at most so long for its answer. No cancel ends that wait.
-    fn ask_quietly(&self, question: Question, limit: Duration) -> impl Future<Output = ()>;
+    fn ask_quietly(&self, question: Question, limit: Option<Duration>) -> impl Future<Output = ()>;
 }

@@ -25,8 +25,6 @@ use std::time::Duration;
 
 /// Longest wait for a home to confirm a release. No refusal relies on that wait.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longest wait for a notice. A member that does not answer loses its fencing token long before.
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl<B: Backend> Locker<B> {
     /// Runs `body`, which releases locks, on the lock table. Does nothing if the session's fencing
@@ -53,7 +51,9 @@ impl<B: Backend> Locker<B> {
         let released = self.with(|s| std::mem::take(&mut s.released));
         if released == Released::Elsewhere {
             let _trip = self.0.trip(Purpose::Release);
-            self.0.ask_quietly(Question::Flush {}, FLUSH_TIMEOUT).await;
+            self.0
+                .ask_quietly(Question::Flush {}, Some(FLUSH_TIMEOUT))
+                .await;
         } else if self.0.backend_state(self.0.slot()).take_watch() || released == Released::Awaited
         {
             self.wake_manager();
@@ -113,12 +113,11 @@ impl<B: Backend> Locker<B> {
 
     /// Called when rows are going to be released without a changeset, after [`Locker::begin_end`].
     /// Waits until no other member skips them without a question (`locks/manager/refusals.rs`).
+    /// A member that does not answer loses its fencing token, or else this one does.
     pub async fn give_notice(&self) {
         if self.owes_notice() {
             let _trip = self.0.trip(Purpose::Release);
-            self.0
-                .ask_quietly(Question::Notice {}, NOTICE_TIMEOUT)
-                .await;
+            self.0.ask_quietly(Question::Notice {}, None).await;
         }
     }
 
