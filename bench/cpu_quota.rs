@@ -29,7 +29,7 @@ impl CpuQuotas {
     ///
     /// # Errors
     /// There are no control groups for processors, or this account may not make any.
-    fn new(share: f64) -> io::Result<CpuQuotas> {
+    pub fn new(share: f64) -> io::Result<CpuQuotas> {
         let root = Path::new("/sys/fs/cgroup");
         let unified = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
         let (parent, version) = if unified.split_whitespace().any(|c| c == "cpu") {

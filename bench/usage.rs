@@ -45,6 +45,14 @@ pub fn background_seconds(server: &Server) -> f64 {
     server.processes().into_iter().filter_map(of).sum()
 }
 
+/// The processes of a server whose titles have this text.
+#[allow(dead_code, reason = "few benchmarks treat single processes")]
+pub fn processes_titled(server: &Server, text: &str) -> Vec<nix::unistd::Pid> {
+    let title = |pid| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let all = server.processes().into_iter();
+    all.filter(|pid| title(*pid).contains(text)).collect()
+}
+
 /// Processor seconds that all processes of these servers have used, for each kind in [`WORK`].
 #[allow(dead_code)]
 pub fn cpu_by_work(servers: &[Server]) -> [f64; WORK.len()] {

@@ -6,8 +6,6 @@
 mod comparison;
 #[path = "../cpu_quota.rs"]
 mod cpu_quota;
-#[path = "../delay_line.rs"]
-mod delay_line;
 mod nodes;
 #[path = "../running_group.rs"]
 mod running_group;

@@ -1,6 +1,6 @@
 //! What is compared.
 
-use crate::hosts::Data;
+use crate::hosts::{Data, baseline_programs};
 use crate::load::Load;
 
 /// `replication_locks`.
@@ -31,6 +31,8 @@ pub enum Zones {
 pub enum Contender {
     Primary(Zones),
     Group(Locks, Writers),
+    /// The group of another build, with its defaults and clients on all members.
+    Baseline,
 }
 
 impl Contender {
@@ -38,6 +40,7 @@ impl Contender {
         match self {
             Contender::Primary(Zones::Own) => "primary, clients beside it".into(),
             Contender::Primary(Zones::All) => "primary, clients in all zones".into(),
+            Contender::Baseline => "baseline, on all".into(),
             Contender::Group(locks, writers) => {
                 format!("{locks:?} locks, on {writers:?}").to_lowercase()
             }
@@ -101,7 +104,11 @@ pub fn all() -> Vec<Case> {
         contenders: [&[Primary(Zones::Own)], others].concat(),
     };
     let [leader, follower, all] = [Leader, Follower, All].map(|w| Group(Locks::Group, w));
-    let (spread, local) = ([Primary(Zones::All), all], [all, Group(Locks::Local, All)]);
+    let (mut spread, local) = (
+        vec![Primary(Zones::All), all],
+        [all, Group(Locks::Local, All)],
+    );
+    spread.extend(baseline_programs().map(|_| Contender::Baseline));
     let mut cases = Vec::new();
     for (set, round_trip_ms) in [("zones", 2), ("regions", 20)] {
         cases.extend(Load::EVERYDAY.map(|load| case(set, round_trip_ms, load, 24, &spread)));

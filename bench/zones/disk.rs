@@ -1,7 +1,5 @@
 //! A disk in memory whose reads and flushes take time: ext4 on a loop device over a FUSE file.
 
-use crate::delay_line::{DelayLine, hurry};
-use crate::wire::tool;
 use fuser::{
     BackgroundSession, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags,
     KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyOpen, ReplyWrite,
@@ -11,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, UNIX_EPOCH};
+use support::delay_line::{DelayLine, hurry};
+use support::links::tool;
 
 /// Only what is written takes memory.
 const BYTES: usize = 8 << 30;

@@ -1,5 +1,6 @@
-//! Three hosts, each with a disk. Each runs a member of a group, and a server of a stock primary
-//! with two standbys. Only one of the two has clients at a time.
+//! Hosts, each with a disk. Each runs a member of a group, a server of a stock primary with
+//! standbys, and perhaps a member of a group of another build. Only one of these has clients at a
+//! time.
 
 use crate::disk::Disk;
 use crate::memory::MemoryLimit;
@@ -13,7 +14,10 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-const GROUP_PORT: u16 = 7501;
+/// A member listens for the others at its port plus this.
+const GROUP_PORT_OFFSET: u16 = 500;
+/// The ports at which servers listen. The system gives others to connections.
+const LISTENING: std::ops::Range<u16> = 7000..8000;
 const FLUSH: Duration = Duration::from_millis(1);
 const COLD_READ: Duration = Duration::from_millis(2);
 /// Memory of a server with cold data. pgbench's tables have three times as much.
@@ -53,6 +57,8 @@ pub struct Hosts {
     pub members: Vec<Server>,
     /// The primary, and its standbys.
     pub stock: Vec<Server>,
+    /// The group of `BENCH_BASELINE`; empty without that.
+    pub baseline: Vec<Server>,
     pub dir: PathBuf,
     limits: Vec<MemoryLimit>,
     disks: Vec<Disk>,
@@ -67,12 +73,12 @@ pub fn sql(server: &Server, sql: &str) {
 }
 
 impl Hosts {
-    pub fn make(data: Data) -> Hosts {
+    pub fn make(data: Data, count: u16) -> Hosts {
         let dir = std::env::temp_dir().join(format!("pgr-zones-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("folder of the benchmark");
         let account = done(Account::for_dir(&dir));
         done(account.own(&dir));
-        let disks = Vec::from_iter((1..=3).map(|n| Disk::mount(&dir.join(format!("host{n}")))));
+        let disks = Vec::from_iter((1..=count).map(|n| Disk::mount(&dir.join(format!("host{n}")))));
         let build = support::checkout().join("build");
         let servers = |name: &str, port: u16| {
             let server = |(n, disk): (u16, &Disk)| {
@@ -84,6 +90,7 @@ impl Hosts {
                     port: port + n,
                     bin: match name {
                         "pgsql" => setting("PGR_BINDIR", build.join("pgsql/bin")),
+                        "baseline" => baseline_programs().unwrap_or_default(),
                         _ => build.join(name).join("bin"),
                     },
                     account: account.clone(),
@@ -92,15 +99,21 @@ impl Hosts {
             (0..).zip(&disks).map(server).collect()
         };
         let (members, stock) = (servers("pgsql", 7001), servers("stock", 7011));
+        let baseline = match baseline_programs().filter(|_| data == Data::Warm) {
+            Some(_) => servers("baseline", 7021),
+            None => Vec::new(),
+        };
         let limits = Vec::new();
         let mut hosts = Hosts {
             members,
             stock,
+            baseline,
             dir,
             limits,
             disks,
         };
-        hosts.make_group(data);
+        make_group(&hosts.members, data);
+        make_group(&hosts.baseline, data);
         hosts.make_primary(data);
         match data {
             Data::Warm => hosts.warm_up(),
@@ -111,29 +124,8 @@ impl Hosts {
         hosts
     }
 
-    fn all(&self) -> impl Iterator<Item = &Server> {
-        self.members.iter().chain(&self.stock)
-    }
-
-    fn make_group(&self, data: Data) {
-        let first = &self.members[0];
-        let gcs = |n: u16| wire::gcs(GROUP_PORT + n);
-        fill(first, data, &format!("replication_gcs = '{}'\n", gcs(0)));
-        sql(first, "ALTER SYSTEM START REPLICATION IN GROUP app");
-        for (n, member) in (0..).zip(&self.members).skip(1) {
-            let (folder, from) = (member.data.to_string_lossy(), first.url("postgres"));
-            done(member.run(
-                "base backup",
-                "pg_basebackup",
-                &["-D", &folder, "-d", &from, "-c", "fast"],
-            ));
-            let (port, gcs) = (member.port, gcs(n));
-            done(member.configure(&format!(
-                "port = {port}\nreplication_gcs = '{gcs};seeds={FAR}:{GROUP_PORT}'\n"
-            )));
-            done(member.start(SLOW));
-            done(status::wait_online(member, SLOW));
-        }
+    pub fn all(&self) -> impl Iterator<Item = &Server> {
+        self.members.iter().chain(&self.stock).chain(&self.baseline)
     }
 
     fn make_primary(&self, data: Data) {
@@ -162,18 +154,24 @@ impl Hosts {
             // Readers there must not be cancelled.
             set(standby, "hot_standby_feedback", "on");
         }
-        set(primary, "synchronous_standby_names", "ANY 1 (s2, s3)");
+        let standbys = self.stock.len() - 1;
+        // With the primary, these are a majority.
+        let quorum = format!("ANY {} (*)", self.stock.len() / 2);
+        set(primary, "synchronous_standby_names", &quorum);
         let streams = format!(
             "SELECT count(*) FROM pg_stat_replication WHERE client_addr = '{FAR}' AND sync_state = 'quorum'"
         );
         let mut client = done(primary.connect("app"));
-        wait_closely(SLOW, || (number(&mut client, &streams) == 2).then_some(()))
-            .expect("both standbys stream");
+        wait_closely(SLOW, || {
+            (number(&mut client, &streams) == standbys as i64).then_some(())
+        })
+        .expect("all standbys stream");
     }
 
     /// Loads all tables into shared buffers, and has their full pages written to WAL.
     fn warm_up(&self) {
-        for servers in [&self.members, &self.stock] {
+        let all = [&self.members, &self.stock, &self.baseline];
+        for servers in all.into_iter().filter(|servers| !servers.is_empty()) {
             sql(&servers[0], "CREATE EXTENSION pg_prewarm;
                 UPDATE pgbench_accounts SET abalance = 1 WHERE aid % 50 = 0;
                 UPDATE stock SET ytd = 1 WHERE item % 20 = 0; UPDATE customer SET payments = 1 WHERE id % 5 = 0");
@@ -208,23 +206,6 @@ impl Hosts {
         self.disks[place].flushes.set(flush.unwrap_or(FLUSH));
     }
 
-    /// The ports from which the connections between a member and the others were made.
-    pub fn ports(&self, place: usize) -> BTreeSet<u16> {
-        let (sockets, pids) = (
-            wire::tool("ss", &["-Htnp", "dst", FAR]),
-            self.members[place].processes(),
-        );
-        let own = sockets
-            .lines()
-            .filter(|line| pids.iter().any(|pid| line.contains(&format!("pid={pid},"))));
-        let ports = own
-            .flat_map(str::split_whitespace)
-            .filter_map(|address| address.split_once(':')?.1.parse().ok());
-        ports
-            .filter(|port| !(GROUP_PORT..GROUP_PORT + 3).contains(port))
-            .collect()
-    }
-
     /// The place of the leader in `members`.
     pub fn leader(&self) -> usize {
         let mut client = done(self.members[0].connect("app"));
@@ -243,7 +224,7 @@ impl Hosts {
             .iter()
             .for_each(|disk| disk.reads.set(Duration::ZERO));
         let ports = Vec::from_iter(self.members.iter().map(|member| member.port.to_string()));
-        let hosts = ["127.0.0.1"; 3].join(",");
+        let hosts = vec!["127.0.0.1"; ports.len()].join(",");
         let all = format!(
             "host={hosts} port={} user=postgres dbname=app",
             ports.join(",")
@@ -267,6 +248,51 @@ impl Drop for Hosts {
             let _ = std::fs::remove_dir_all(&self.dir);
         }
     }
+}
+
+/// The programs of another build, with which the group takes turns.
+pub fn baseline_programs() -> Option<PathBuf> {
+    std::env::var_os("BENCH_BASELINE").map(PathBuf::from)
+}
+
+fn make_group(members: &[Server], data: Data) {
+    let Some((first, others)) = members.split_first() else {
+        return;
+    };
+    let gcs = |member: &Server| wire::gcs(member.port + GROUP_PORT_OFFSET);
+    fill(
+        first,
+        data,
+        &format!("replication_gcs = '{}'\n", gcs(first)),
+    );
+    sql(first, "ALTER SYSTEM START REPLICATION IN GROUP app");
+    for member in others {
+        let (folder, from) = (member.data.to_string_lossy(), first.url("postgres"));
+        done(member.run(
+            "base backup",
+            "pg_basebackup",
+            &["-D", &folder, "-d", &from, "-c", "fast"],
+        ));
+        let (port, gcs, seed) = (member.port, gcs(member), first.port + GROUP_PORT_OFFSET);
+        done(member.configure(&format!(
+            "port = {port}\nreplication_gcs = '{gcs};seeds={FAR}:{seed}'\n"
+        )));
+        done(member.start(SLOW));
+        done(status::wait_online(member, SLOW));
+    }
+}
+
+/// The ports from which the connections between a server and the others were made.
+pub fn ports(server: &Server) -> BTreeSet<u16> {
+    let sockets = support::links::tool("ss", &["-Htnp", "dst", FAR]);
+    let pids = server.processes();
+    let own = sockets
+        .lines()
+        .filter(|line| pids.iter().any(|pid| line.contains(&format!("pid={pid},"))));
+    let ports = own
+        .flat_map(str::split_whitespace)
+        .filter_map(|address| address.split_once(':')?.1.parse().ok());
+    ports.filter(|port| !LISTENING.contains(port)).collect()
 }
 
 /// Starts a first server, and fills its database.

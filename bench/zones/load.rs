@@ -81,6 +81,8 @@ pub struct Clients<'s> {
     pub count: u32,
     /// Whether they reach it over the wire.
     pub is_far: bool,
+    /// The transactions that they begin in a second; `None` for as many as they can.
+    pub rate: Option<u32>,
 }
 
 /// What they did.
@@ -99,6 +101,7 @@ pub fn run(all: &[Clients<'_>], seconds: u32, dir: &Path) -> Vec<Outcome> {
             load,
             count,
             is_far,
+            rate,
         } = clients;
         let host = if *is_far { FAR } else { "127.0.0.1" };
         let mut pgbench = server.program("pgbench");
@@ -109,6 +112,7 @@ pub fn run(all: &[Clients<'_>], seconds: u32, dir: &Path) -> Vec<Outcome> {
         if *is_far {
             pgbench.arg(format!("--jobs={count}"));
         }
+        pgbench.args(rate.map(|rate| format!("--rate={rate}")));
         load.add_to(&mut pgbench, dir);
         pgbench
             .arg(format!("{} host={host}", server.url("app")))
@@ -125,11 +129,12 @@ pub fn run(all: &[Clients<'_>], seconds: u32, dir: &Path) -> Vec<Outcome> {
     );
     running
         .into_iter()
-        .map(|child| outcome(child, dir))
+        .zip(all)
+        .map(|(child, clients)| outcome(child, clients.rate.is_some(), dir))
         .collect()
 }
 
-fn outcome(child: Child, dir: &Path) -> Outcome {
+fn outcome(child: Child, has_rate: bool, dir: &Path) -> Outcome {
     let log = dir.join(format!("log.{}", child.id()));
     let output = child.wait_with_output().expect("pgbench ends");
     let text = String::from_utf8_lossy(&output.stdout);
@@ -149,10 +154,12 @@ fn outcome(child: Child, dir: &Path) -> Outcome {
         lines += &std::fs::read_to_string(&log).expect("the log of pgbench");
         std::fs::remove_file(log).expect("the log of pgbench");
     }
-    // The third field is the time in µs, or says that the transaction has failed.
-    let micros = lines
-        .lines()
-        .filter_map(|line| line.split(' ').nth(2)?.parse::<f64>().ok());
+    // The third field is the time in µs, or says that the transaction has failed. With a rate, it
+    // includes the seventh, by which the transaction began late.
+    let micros = lines.lines().filter_map(|line| {
+        let field = |at| line.split(' ').nth(at)?.parse::<f64>().ok();
+        Some(field(2)? - if has_rate { field(6)? } else { 0.0 })
+    });
     Outcome {
         tps: value("tps = "),
         latencies: micros.map(|micros| micros / 1000.0).collect(),

@@ -3,13 +3,12 @@
 
 mod bystanders;
 mod cases;
+mod ceiling;
 #[path = "../comparison.rs"]
 #[allow(dead_code, reason = "these servers have settings of their own")]
 mod comparison;
 #[path = "../cpu_quota.rs"]
 mod cpu_quota;
-#[path = "../delay_line.rs"]
-mod delay_line;
 mod disk;
 mod guesses;
 mod hosts;
@@ -28,6 +27,7 @@ mod servers;
 mod settings;
 #[path = "../steal.rs"]
 mod steal;
+mod uneven;
 #[path = "../usage.rs"]
 #[allow(dead_code, reason = "bytes are not counted here")]
 mod usage;
@@ -49,7 +49,7 @@ fn main() {
     }
     // Before any thread begins, so that all see the same mounts.
     unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
-    wire::tool("mount", &["--make-rprivate", "/"]);
+    support::links::tool("mount", &["--make-rprivate", "/"]);
     let wire = Wire::lay().expect("root");
     let wanted: Vec<String> = list("BENCH_CASES", "");
     let is_wanted = |case: &Case| wanted.iter().any(|text| case.title().contains(text));
@@ -57,7 +57,7 @@ fn main() {
         .iter()
         .any(|text| "bystanders guesses jobs pauses".contains(text))
     {
-        let hosts = Hosts::make(Data::Small);
+        let hosts = Hosts::make(Data::Small, 3);
         wire.set_round_trip(2);
         let round_trip = std::time::Duration::from_millis(2);
         for (name, part) in [
@@ -76,6 +76,16 @@ fn main() {
         }
         hosts.compare();
     }
+    for (name, part) in [
+        ("uneven", uneven::of_three as fn(&Wire) -> String),
+        ("uneven five", uneven::of_five),
+        ("ceiling", ceiling::run),
+    ] {
+        if wanted.iter().any(|text| text.is_empty() || text == name) {
+            let file = settings::results().join(name.replace(' ', "-"));
+            std::fs::write(file.with_extension("txt"), part(&wire)).expect(name);
+        }
+    }
     let mut all = Vec::new();
     for data in [Data::Warm, Data::Cold] {
         let cases = Vec::from_iter(
@@ -85,7 +95,7 @@ fn main() {
         );
         if !cases.is_empty() {
             wire.set_round_trip(0);
-            let hosts = Hosts::make(data);
+            let hosts = Hosts::make(data, 3);
             for case in cases {
                 wire.set_round_trip(case.round_trip_ms);
                 all.push(compare(&hosts, case));
@@ -115,7 +125,7 @@ fn compare(hosts: &Hosts, case: Case) -> Measured {
     } else {
         0.0
     };
-    let quotas = cpu_quota::for_servers(share, hosts.members.iter().chain(&hosts.stock));
+    let quotas = cpu_quota::for_servers(share, hosts.all());
     println!("{}; {}", case.title(), cpu_quota::describe(&quotas));
     let count = case.contenders.len();
     let mut runs = vec![Vec::new(); count];

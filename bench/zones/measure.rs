@@ -16,7 +16,8 @@ const LONG_FACTOR: u32 = 5;
 /// The time of pgbench includes that in which its clients connect, one after the other. Its rate
 /// does not.
 const CONNECTIONS_A_SECOND_MIN: u32 = 50;
-const COMMIT_DELAY_US: u32 = 2000;
+/// A primary tries these. The delay of a group goes up to 10 ms, too.
+const COMMIT_DELAYS_US: [u32; 4] = [0, 2000, 5000, 10_000];
 const TUNING_SECONDS: u32 = 2;
 const MANY_CLIENTS: u32 = 500;
 /// Part of the transactions of [`Load::Reads`] that write.
@@ -38,13 +39,14 @@ pub struct Run {
 }
 
 /// Spreads the clients evenly.
-fn spread<'s>(servers: &'s [Server], load: Load, clients: u32) -> Vec<Clients<'s>> {
+pub fn spread<'s>(servers: &'s [Server], load: Load, clients: u32) -> Vec<Clients<'s>> {
     let n = servers.len() as u32;
     let of = |(i, server)| Clients {
         server,
         load,
         count: clients / n + u32::from(i < clients % n),
         is_far: false,
+        rate: None,
     };
     (0..).zip(servers).map(of).collect()
 }
@@ -61,6 +63,7 @@ fn around(server: &Server, zones: Zones, load: Load, clients: u32) -> Vec<Client
         load,
         count,
         is_far,
+        rate: None,
     };
     let all = [(clients - far, false), (far, true)].into_iter();
     all.filter(|(count, _)| *count > 0).map(of).collect()
@@ -88,6 +91,7 @@ fn prepare<'h>(
             };
             (&hosts.stock, clients)
         }
+        Contender::Baseline => (&hosts.baseline, spread(&hosts.baseline, load, clients)),
         Contender::Group(locks, writers) => {
             let mode = if locks == Locks::Local {
                 "local"
@@ -121,19 +125,22 @@ fn coordinator_seconds(server: &Server) -> f64 {
     cpu_by_work(std::slice::from_ref(server))[ordering.expect("a kind of work")]
 }
 
-/// The better `commit_delay` of a primary, in µs, by a short run with each. 0 for a group.
+/// The best `commit_delay` of a primary, in µs, by a short run with each. 0 for a group.
 pub fn tune(hosts: &Hosts, case: &Case, contender: Contender) -> u32 {
     // `commit_delay` needs five other transactions.
     if case.clients <= 5 || !matches!(contender, Contender::Primary(_)) {
         return 0;
     }
-    let [without, with] =
-        [0, COMMIT_DELAY_US].map(|delay| run(hosts, case, (contender, delay), TUNING_SECONDS));
-    if with.tps > without.tps {
-        COMMIT_DELAY_US
-    } else {
-        0
-    }
+    let rate = |delay| {
+        (
+            run(hosts, case, (contender, delay), TUNING_SECONDS).tps,
+            delay,
+        )
+    };
+    let rates = COMMIT_DELAYS_US.map(rate).into_iter();
+    rates
+        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .map_or(0, |best| best.1)
 }
 
 /// Runs a contender with its `commit_delay`.

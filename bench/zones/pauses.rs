@@ -1,9 +1,9 @@
 //! How long the clients of healthy members wait while a host, a link or a disk is broken.
 
-use crate::hosts::{Hosts, done, number, set, sql};
+use crate::hosts::{Hosts, done, number, ports, set, sql};
 use crate::probe::{ADVISORY, Probes, READ, WRITE};
 use crate::settings::setting;
-use crate::wire::Wire;
+use crate::wire::{Flaws, Wire};
 use local_group::server::{Server, wait_closely};
 use local_group::status;
 use pgr_core::limits::{ADVISORY_LEASE, outlasting};
@@ -82,10 +82,16 @@ fn measure(hosts: &Hosts, wire: &Wire, fault: Fault) -> String {
     assert_eq!(number(&mut holder, "pg_try_advisory_lock(0)::int4"), 1);
     let probes =
         [WRITE, READ, ADVISORY].map(|statement| Probes::start(&hosts.members[1..], statement));
+    let cut = |cut| {
+        wire.set_flaws(Flaws {
+            cut,
+            ..Flaws::default()
+        });
+    };
     match fault {
         Fault::None => {}
-        Fault::LeaderVanishes | Fault::FollowerVanishes => wire.cut(hosts.ports(0)),
-        Fault::LinkOfFollowersIsCut => wire.cut(&hosts.ports(1) & &hosts.ports(2)),
+        Fault::LeaderVanishes | Fault::FollowerVanishes => cut(ports(&hosts.members[0])),
+        Fault::LinkOfFollowersIsCut => cut(&ports(&hosts.members[1]) & &ports(&hosts.members[2])),
         Fault::DiskOfLeaderCrawls => hosts.slow_down(0, Some(Duration::from_millis(200))),
     }
     let begun = Instant::now();
@@ -101,7 +107,7 @@ fn measure(hosts: &Hosts, wire: &Wire, fault: Fault) -> String {
         .batch_execute("SELECT pg_advisory_unlock(0)")
         .is_err();
     let errors = write.errors + read.errors + advisory.errors + u32::from(is_ended);
-    wire.cut(BTreeSet::new());
+    cut(BTreeSet::new());
     hosts.slow_down(0, None);
     for member in &hosts.members {
         await_state(member, "online", TIMEOUT).expect("the group heals");

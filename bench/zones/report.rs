@@ -36,6 +36,13 @@ impl Measured {
             let us = of(|r| r.coordinator_us);
             writeln!(text, "| {name} | {tps:.0} | {ratio} | {far} | {mean:.1} | {p99:.1} | {lag} | {retries:.2} | {us:.0} |").expect("a string");
         }
+        let runs_of = |wanted: fn(&Contender) -> bool| rows.iter().find(|row| wanted(&row.0));
+        if let Some((_, baseline)) = runs_of(|who| *who == Contender::Baseline)
+            && let Some((_, group)) = runs_of(|who| matches!(who, Contender::Group(..)))
+        {
+            let ratio = spread(ratios(group, baseline));
+            writeln!(text, "the group against the baseline: {ratio}").expect("a string");
+        }
         text
     }
 }
@@ -62,6 +69,7 @@ pub fn plot(all: &[Measured]) -> String {
         .expect("a string");
         for (who, runs) in &rows {
             let (label, colour) = match who {
+                Contender::Baseline => continue,
                 Contender::Primary(Zones::Own) => ("primary, clients beside it", "#999999"),
                 Contender::Primary(Zones::All) => ("primary, clients in all zones", "#cccccc"),
                 Contender::Group(..) => ("group, clients in all zones", "#1f77b4"),

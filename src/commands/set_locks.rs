@@ -10,7 +10,7 @@ use crate::worker::locks::ask;
 use pgr_core::group_state::GroupState;
 use pgr_core::locks::request::Question;
 use pgr_core::locks::survey::Scope;
-use pgr_core::mode::Release;
+use pgr_core::mode::{EDITION_0_5, EDITION_0_6, Release};
 use std::ffi::CStr;
 use std::time::Duration;
 
@@ -54,10 +54,14 @@ pub fn switch(is_on: bool) -> Result<()> {
     })
 }
 
-/// Gives a group that locks across members the defaults of this release.
+/// Gives a group that locks across members the defaults of the oldest release among them.
 pub fn update() -> Result<()> {
-    order(Question::Update {}, || {
-        shmem::lock_state().mode().is_current()
+    let edition = match shmem::group().all_run(Release::V0_6) {
+        true => EDITION_0_6,
+        false => EDITION_0_5,
+    };
+    order(Question::Update { edition }, || {
+        shmem::lock_state().mode().edition >= edition
     })
 }
 

@@ -184,6 +184,29 @@ pub unsafe fn health(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     Ok(null())
 }
 
+/// Returns a row for the read lease of each member.
+///
+/// # Safety
+/// `call` must be the call data of the SQL function.
+pub unsafe fn leases(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let Some(mut rows) = unsafe { begin(call) }? else {
+        return Ok(null());
+    };
+    for row in shmem::reports().leases.get() {
+        let mean = |sum: f64| some(sum / row.timed as f64).filter(|_| row.timed > 0);
+        rows.add(&[
+            some(row.id),
+            some(row.lacks.is_none()),
+            row.lacks.and_then(|why| some(why.name())),
+            mean(row.promise_us as f64 / 1e6),
+            mean(row.delay_us as f64 / 1e6),
+            mean(row.late as f64),
+        ])?;
+    }
+    Ok(null())
+}
+
 /// Returns one row for the group log of this server.
 ///
 /// # Safety

@@ -61,8 +61,10 @@ impl Release {
 pub const EDITION_0_4: u8 = 1;
 /// The edition that came with release 0.5.0.
 pub const EDITION_0_5: u8 = 2;
+/// The edition that came with release 0.6.0.
+pub const EDITION_0_6: u8 = 3;
 /// The edition of a new group, and of one after ALTER SYSTEM UPDATE REPLICATION.
-pub const CURRENT_EDITION: u8 = EDITION_0_5;
+pub const CURRENT_EDITION: u8 = EDITION_0_6;
 
 /// The locks and the defaults of a group. Both change only in the total order. Code asks for one of
 /// the rules below, and never for an edition.
@@ -134,6 +136,8 @@ rules! {
     /// A member reports its locks to a new home in several frames, so it may have more than fit
     /// one.
     reports_in_parts: EDITION_0_5;
+    /// A member whose promises keep coming late gives its read lease back.
+    earns_leases: EDITION_0_6, has_group_locks;
     /// ALTER SYSTEM UPDATE REPLICATION has no newer defaults to give.
     is_current: CURRENT_EDITION;
 }

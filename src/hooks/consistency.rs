@@ -28,6 +28,14 @@ pub static mut pgr_statement_waited: bool = false;
 #[unsafe(no_mangle)]
 pub static mut pgr_news: u64 = 0;
 
+/// See postgres_r.h.
+#[unsafe(no_mangle)]
+pub static mut pgr_statement_ends: u64 = 0;
+
+/// See postgres_r.h.
+#[unsafe(no_mangle)]
+pub static mut pgr_client_reads: u64 = 0;
+
 /// Has the functions that sessions look up noted. Runs in the postmaster, before any library can
 /// set that hook.
 pub fn install() {

@@ -33,6 +33,12 @@ unsafe extern "C" fn pg_stat_get_replication_open_transactions(
 }
 
 #[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_leases(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::leases(call) })
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pg_stat_get_replication_log(call: sys::FunctionCallInfo) -> sys::Datum {
     // SAFETY: PostgreSQL passes the call.
     boundary(|| unsafe { stat::log(call) })

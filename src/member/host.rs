@@ -15,7 +15,7 @@ use super::resync::Resyncer;
 use super::resync::transfers::{TransferEnd, Transfers};
 use super::{collations, index_builder, site};
 use crate::pg::guard::PgError;
-use crate::pg::{backend, elog, guc, shmem, sys, two_phase};
+use crate::pg::{backend, elog, guc, latch, shmem, sys, two_phase};
 use crate::process::wait::{self, Topic};
 use crate::process::{disks, lag_bound, log_dir};
 use bytes::Bytes;
@@ -178,6 +178,7 @@ impl PgHost {
             join_timeout: guc::join_timeout(),
             idle_log_bytes: guc::idle_transaction_log_bytes(),
             space: self.space(),
+            wants_lease: guc::wants_read_lease(),
             drains: guc::drains(),
             leaves_homes: !guc::enable_home_moves(),
         }
@@ -299,6 +300,8 @@ impl Host for PgHost {
             flushes,
         }: &Status<'_>,
     ) -> News {
+        // The process that was to pass these on may be stopped.
+        self.shared.relay().pass_on(latch::wake);
         self.helpers.tick();
         self.transfers.tick();
         self.long_answers.tick();

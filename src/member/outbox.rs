@@ -102,7 +102,9 @@ impl Outbox {
     /// Wakes the workers that have passed, and the helpers that have got work.
     pub fn wake(&mut self) {
         self.to_wake.dedup();
-        self.to_wake.drain(..).for_each(latch::wake);
+        let flag_of = |slot| &self.shared.slot(slot).asleep;
+        (self.shared.relay()).wake_all(&self.to_wake, flag_of, latch::wake);
+        self.to_wake.clear();
     }
 
     /// Tries again to send answers whose queue was full.

@@ -480,6 +480,14 @@ pub fn shows_group_activity() -> Option<bool> {
     (value != sys::PGR_ACTIVITY_AUTO).then_some(value == sys::PGR_ACTIVITY_GROUP)
 }
 
+/// `replication_read_lease`; `None` for `auto`.
+#[must_use]
+pub fn wants_read_lease() -> Option<bool> {
+    // SAFETY: a setting, which only this process's main thread writes.
+    let value = unsafe { sys::replication_read_lease }.cast_unsigned();
+    (value != sys::PGR_READ_LEASE_AUTO).then_some(value == sys::PGR_READ_LEASE_ON)
+}
+
 /// `replication_drain`.
 #[must_use]
 pub fn drains() -> bool {

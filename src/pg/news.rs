@@ -10,6 +10,13 @@ pub fn count() -> u64 {
     unsafe { sys::pgr_shim_news() }
 }
 
+/// Like [`count`], but stays the same over statements that the process has received together.
+#[must_use]
+pub fn count_from_outside() -> u64 {
+    // SAFETY: variables of this process.
+    count() + unsafe { sys::pgr_client_reads } - unsafe { sys::pgr_statement_ends }
+}
+
 /// Counts one that PostgreSQL does not know of.
 pub fn note() {
     // SAFETY: a variable of this process.

@@ -19,6 +19,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("group", "pg_stat_get_replication_group()"),
     ("members", "pg_stat_get_replication_members()"),
     ("health", "pg_stat_get_replication_health()"),
+    ("leases", "pg_stat_get_replication_leases()"),
     ("group log", "pg_stat_get_replication_log()"),
     ("blockers", "pg_stat_get_replication_blockers()"),
     ("round trips", "pg_stat_get_replication_round_trips()"),

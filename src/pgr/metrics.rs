@@ -61,6 +61,10 @@ const MEMBER: &[Metric] = &[
     ("lag_seconds", "lag_seconds", "How far the member is behind."),
     ("round_trip_seconds", "round_trip_seconds", "Time of a message to the member and back."),
     ("flush_seconds", "flush_seconds", "Time that the member takes to flush the group log."),
+    ("has_lease", "has_lease", "Whether the member has a read lease, so that commits wait for its promises."),
+    ("promise_seconds", "promise_seconds", "Mean time from the ordering of a recent commit until the member's promise."),
+    ("delay_seconds", "delay_seconds", "Mean time by which those promises came after a majority's."),
+    ("late_fraction", "late_fraction", "The part of those promises that came late."),
 ];
 
 #[rustfmt::skip]
@@ -78,6 +82,7 @@ const STATE: Metric = (
     "1 for the current state, 0 for the others.",
 );
 const ROLE: Metric = ("role", "1", "The member's role.");
+const NO_LEASE: Metric = ("no_lease", "1", "Why the member has no read lease.");
 
 /// All metrics, or `None` for a server without a group. They come from functions, because the views
 /// are in the replicated database, which may be closed.
@@ -118,6 +123,13 @@ pub fn collect(server: &mut Connection) -> Result<Option<String>> {
         &format!("{members}, {states}"),
         &[id, address, state],
         &[STATE],
+    )?;
+    text += &family(
+        server,
+        prefix,
+        &format!("{members} WHERE NOT has_lease"),
+        &[id, address, ("reason", "reason")],
+        &[NO_LEASE],
     )?;
     if server.query_opt(HAS_CONFLICTS)?.is_some() {
         text += &of_conflicts(server);

@@ -7,6 +7,9 @@ use local_group::scope;
 /// A member counts as stuck if it is further behind than this.
 const LAG_SECONDS_MAX: f64 = 60.0;
 
+/// Commits count as waiting for a member if this part of its promises comes late.
+const LATE_FRACTION_MAX: f64 = 0.5;
+
 /// Most databases that a summary names.
 const NAMES_MAX: usize = 5;
 
@@ -40,26 +43,42 @@ pub struct Member {
     pub lag_seconds: Option<f64>,
     pub round_trip_seconds: Option<f64>,
     pub flush_seconds: Option<f64>,
+    pub has_lease: Option<bool>,
+    /// Why it has no lease.
+    pub lease_reason: Option<String>,
+    pub promise_seconds: Option<f64>,
+    pub delay_seconds: Option<f64>,
+    pub late_fraction: Option<f64>,
 }
 
 /// Text after FROM with a row for each member. With a server of an earlier release, the columns of
-/// health are NULL.
+/// health or of leases are NULL.
 pub fn members_source(server: &mut Connection) -> libpq::Result<String> {
-    let exists = "SELECT to_regproc('pg_stat_get_replication_health') IS NOT NULL";
-    let health = if server.query_one(exists)?.is_true(0) {
+    let exists = "SELECT to_regproc('pg_stat_get_replication_health') IS NOT NULL,
+        to_regproc('pg_stat_get_replication_leases') IS NOT NULL";
+    let exists = server.query_one(exists)?;
+    let health = if exists.is_true(0) {
         "pg_stat_get_replication_health() h"
     } else {
         "jsonb_to_recordset('[]') h(member_id int4, state text, is_leader bool, leader_priority int4, term int8, elections int8,
             lag_seconds float8, round_trip_seconds float8, flush_seconds float8)"
     };
+    let leases = if exists.is_true(1) {
+        "pg_stat_get_replication_leases() l"
+    } else {
+        "jsonb_to_recordset('[]') l(member_id int4, has_lease bool, reason text,
+            promise_seconds float8, delay_seconds float8, late_fraction float8)"
+    };
     Ok(format!(
-        "pg_stat_get_replication_members() m LEFT JOIN {health} USING (member_id)"
+        "pg_stat_get_replication_members() m LEFT JOIN {health} USING (member_id)
+            LEFT JOIN {leases} USING (member_id)"
     ))
 }
 
 impl Member {
     const COLUMNS: &str = "member_id, address, role, connected, last_committed_gid, state, is_leader, leader_priority, term,
-        elections, lag_seconds, round_trip_seconds, flush_seconds";
+        elections, lag_seconds, round_trip_seconds, flush_seconds,
+        has_lease, reason, promise_seconds, delay_seconds, late_fraction";
 
     fn of(row: &Row) -> Member {
         Member {
@@ -76,7 +95,34 @@ impl Member {
             lag_seconds: row.number(10),
             round_trip_seconds: row.number(11),
             flush_seconds: row.number(12),
+            has_lease: row.get(13).map(|_| row.is_true(13)),
+            lease_reason: row.get(14).map(Into::into),
+            promise_seconds: row.number(15),
+            delay_seconds: row.number(16),
+            late_fraction: row.number(17),
         }
+    }
+
+    /// Whether it has a read lease, or why not.
+    pub fn lease_cell(&self) -> String {
+        match &self.lease_reason {
+            Some(reason) => format!("no:{reason}"),
+            None => cell(self.has_lease.map(yes_or_no)),
+        }
+    }
+
+    /// What its promises cost the commits of the others, or would cost them.
+    fn note(&self) -> Option<String> {
+        let (id, delay) = (self.id, time_cell(self.delay_seconds));
+        if self.lease_reason.as_deref() == Some("late") {
+            let by =
+                (self.delay_seconds).map_or(String::new(), |_| format!(" by {delay} on average"));
+            return Some(format!(
+                "member {id} has no read lease, because its promises come late{by}; its statements ask the leader"
+            ));
+        }
+        (self.has_lease? && self.late_fraction? >= LATE_FRACTION_MAX)
+            .then(|| format!("commits wait for member {id}, {delay} longer than for a majority"))
     }
 
     /// Whether it counts in majorities.
@@ -170,6 +216,11 @@ impl Report {
         own.into_iter().chain(others).collect()
     }
 
+    /// What may be intended, in a sentence each.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        self.members.iter().filter_map(Member::note)
+    }
+
     /// One sentence about the group.
     pub fn summary(&self) -> String {
         let leader = (self.leader()).map_or("no leader is known".into(), |m| {
@@ -202,6 +253,8 @@ impl Report {
             "lag",
             "round trip",
             "flush",
+            "lease",
+            "delay",
         ];
         let row = |m: &Member| {
             let own_state = (m.id == self.member_id).then_some(&self.state);
@@ -219,6 +272,8 @@ impl Report {
                 time_cell(m.lag_seconds),
                 time_cell(m.round_trip_seconds),
                 time_cell(m.flush_seconds),
+                m.lease_cell(),
+                time_cell(m.delay_seconds),
             ]
         };
         let rows = self.members.iter().map(row);

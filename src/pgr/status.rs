@@ -27,6 +27,7 @@ pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
     let survey = Survey::take(&mut member, &report, &ways, TIMEOUT);
     let mut findings = survey.findings();
     findings.problems.splice(0..0, problems);
+    findings.notes.extend(report.notes());
     if json {
         let member = |m: &Member| {
             let own = json!({
@@ -101,6 +102,11 @@ fn health_fields(m: &Member) -> Value {
         "elections": m.elections,
         "lag_seconds": m.lag_seconds,
         "flush_seconds": m.flush_seconds,
+        "has_lease": m.has_lease,
+        "lease_reason": m.lease_reason,
+        "promise_seconds": m.promise_seconds,
+        "delay_seconds": m.delay_seconds,
+        "late_fraction": m.late_fraction,
     })
 }
 
@@ -122,7 +128,7 @@ struct Local<'a> {
 }
 
 impl Local<'_> {
-    const HEADINGS: [&'static str; 16] = [
+    const HEADINGS: [&'static str; 18] = [
         "member",
         "port",
         "state",
@@ -139,6 +145,8 @@ impl Local<'_> {
         "lag",
         "round trip",
         "flush",
+        "lease",
+        "delay",
     ];
 
     fn ask<'a>(server: &'a Server, survey: &mut Survey) -> Local<'a> {
@@ -193,6 +201,8 @@ impl Local<'_> {
             time_cell(own.and_then(|m| m.lag_seconds)),
             time_cell(Self::round_trip(report)),
             time_cell(own.and_then(|m| m.flush_seconds)),
+            cell(own.map(Member::lease_cell)),
+            time_cell(own.and_then(|m| m.delay_seconds)),
         ]);
         cells
     }
@@ -256,6 +266,8 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
     }
     let mut findings = survey.findings();
     findings.problems.splice(0..0, problems);
+    let first = members.iter().find_map(|member| member.said.as_ref().ok());
+    (findings.notes).extend(first.iter().flat_map(|(report, _)| report.notes()));
     if json {
         println!(
             "{:#}",

@@ -194,7 +194,7 @@ impl Wait {
             }
             let outer = IS_WAITING.replace(true);
             let served = serve_interrupts().and_then(|()| {
-                latch::sleep(Some(left.unwrap_or(sleep).min(sleep)), self.event);
+                idle(Some(left.unwrap_or(sleep).min(sleep)), self.event);
                 serve_interrupts()
             });
             IS_WAITING.set(outer);
@@ -227,9 +227,23 @@ pub fn has_news(topic: Topic) -> bool {
     !own().watched.has(topic)
 }
 
-/// Sleeps until a process without work is woken, or for so long.
+/// Sleeps until the process is woken, or for so long.
 pub fn idle(longest: Option<Duration>, event: u32) {
-    latch::sleep(longest, event);
+    let sleep = || latch::sleep(longest, event);
+    let Some(shared) = shmem::try_shared() else {
+        return sleep();
+    };
+    let me = shmem::my_slot();
+    let Some(own) = shared.slots().get(me.0 as usize) else {
+        return sleep();
+    };
+    // The caller looks at its own condition anyway.
+    let wake = |slot| {
+        if slot != me {
+            latch::wake(slot);
+        }
+    };
+    shared.relay().sleep(&own.asleep, sleep, wake);
 }
 
 /// Sleeps where a latch won't do: for fractions of a millisecond, or in a process without a slot.

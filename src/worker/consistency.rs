@@ -4,7 +4,7 @@
 use super::barrier::{self, ask, await_shown, await_visible_unless, catch_up};
 use super::errors::serialization;
 use super::locks::session;
-use super::state;
+use super::state::{self, Answered};
 use super::{abort_request, fairness, fresh, reservation, retry};
 use crate::capture::change;
 use crate::capture::scope::{self, Scope};
@@ -25,6 +25,9 @@ use std::time::{Duration, Instant};
 /// How long a transaction waits before it tries again to change a table whose unique index is being
 /// built.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// For so long, the answer to one statement may serve the next ones.
+const BATCH_TIME: Duration = Duration::from_millis(10);
 
 const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
 
@@ -131,7 +134,7 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
     let gid = match reads {
         Reads::Eventual | Reads::Auto => return Ok(()),
         Reads::Before => Some(last_acknowledged()?),
-        Reads::Fresh => barrier::acknowledged(reads, is_stalled)?,
+        Reads::Fresh => fresh_from()?,
     };
     let lacks = |gid: &Gid| *gid > shmem::order().shown();
     // A member whose disk stands still applies nothing more, and serves what it has.
@@ -145,6 +148,23 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
     query::set_waited(gid.map_or(Ok(true), await_for_statement)?);
     state::session(|s| s.fresh_at = news);
     fresh::await_invalidations()
+}
+
+/// The GID that a fresh statement must see. A member without a lease must ask for it. The answer
+/// also serves the rest of a batch, as far as the client had sent that before the question.
+fn fresh_from() -> Result<Option<Gid>> {
+    if let Some(gid) = shmem::lock_state().fresh_from(clock::since_boot()) {
+        return Ok(Some(gid));
+    }
+    let news = news::count_from_outside();
+    let serves = |last: &Answered| last.news == news && last.at.elapsed() < BATCH_TIME;
+    if let Some(last) = state::session(|s| s.answered).filter(serves) {
+        return Ok(Some(last.gid));
+    }
+    let gid = barrier::acknowledged(Reads::Fresh, is_stalled)?;
+    let at = Instant::now();
+    state::session(|s| s.answered = gid.map(|gid| Answered { gid, news, at }));
+    Ok(gid)
 }
 
 fn is_client_of_group() -> bool {

@@ -29,6 +29,8 @@ pub(super) struct Session {
     pub group_xids_default: (u32, bool),
     /// The count of news when it has last waited for the group.
     pub fresh_at: u64,
+    /// Its last question for what the group has acknowledged.
+    pub answered: Option<Answered>,
     /// Whether it was told that it may read old data, and has read nothing fresh since.
     pub is_warned: bool,
     /// Whether it was told that samples differ between members.
@@ -41,6 +43,15 @@ pub(super) struct Session {
     pub last_trip: Option<Purpose>,
     /// How it has last lost a transaction while it was idle.
     pub loss: Loss,
+}
+
+/// A read barrier that was reached.
+#[derive(Clone, Copy)]
+pub(super) struct Answered {
+    pub gid: Gid,
+    /// The count of news from outside before the question.
+    pub news: u64,
+    pub at: Instant,
 }
 
 /// What the client is told of a transaction that was aborted while it was idle.
@@ -126,6 +137,7 @@ impl State {
             rolled_back: None,
             group_xids_default: (0, false),
             fresh_at: 0,
+            answered: None,
             is_warned: false,
             knows_of_samples: false,
             waits: 0,

@@ -103,10 +103,10 @@ fn draws_the_lead(group: &TestGroup, writer: usize, time: Duration) -> bool {
 }
 
 #[test]
-fn the_leader_moves_to_a_lone_writer_and_then_rests() {
+fn the_leader_follows_a_lone_writer() {
     let group = group_with("leader-writer", options(3), TABLE);
     assert!(draws_the_lead(&group, 2, TIMEOUT));
-    assert!(!draws_the_lead(&group, 3, Duration::from_secs(4)));
+    assert!(draws_the_lead(&group, 3, Duration::from_secs(40)));
     group.assert_identical();
 }
 

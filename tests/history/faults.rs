@@ -11,6 +11,7 @@ use local_group::{LocalGroupError, Server, network, status};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::fmt;
+use support::links::{Links, Trouble};
 use support::rng::Rng;
 
 /// What happens to one member.
@@ -57,20 +58,21 @@ impl fmt::Display for Faults<'_> {
 }
 
 impl<'a> Faults<'a> {
-    pub fn new(group: &'a Group, load: &'a Load<'a>, cuts: bool) -> Faults<'a> {
+    pub fn new(group: &'a Group, load: &'a Load<'a>) -> Faults<'a> {
         Faults {
             group,
             members: group.servers.iter().collect(),
             load,
             rng: load.rng("faults", 0),
-            cuts,
+            cuts: false,
             done: BTreeMap::new(),
         }
     }
 
     /// So many times every kind of fault, each time on any member. Once is the short run, which has
     /// no time for restarts of the whole group and for two faults at a time.
-    pub fn rounds(&mut self, rounds: u32) {
+    pub fn rounds(&mut self, rounds: u32, cuts: bool) {
+        self.cuts = cuts;
         let long = rounds > 1;
         for _ in 0..rounds {
             self.await_loans();
@@ -91,6 +93,41 @@ impl<'a> Faults<'a> {
             }
         }
         self.go_on(MANY);
+    }
+
+    /// So many times every trouble of a member's network, each time on another member. A distant one
+    /// stays so until it has lost its read lease. The trouble is over when all have theirs again.
+    pub fn troubles(&mut self, rounds: u32, links: &Links) {
+        let troubles = [
+            (Trouble::Far, "distance"),
+            (Trouble::Lossy, "loss"),
+            (Trouble::Narrow, "narrow link"),
+        ];
+        let first = self.rng.below(3) as usize;
+        for (place, (trouble, name)) in (first..).zip(troubles.repeat(rounds as usize)) {
+            let member = self.members[place % self.members.len()];
+            self.begins(name, member);
+            links.trouble(trouble, member.number);
+            if trouble == Trouble::Far {
+                self.await_leases(member, "reason = 'late'", 1);
+            }
+            self.go_on(MANY / 4);
+            self.ends(name, member);
+            links.heal();
+            self.await_leases(member, "has_lease", self.members.len());
+            self.go_on(MANY);
+        }
+    }
+
+    fn await_leases(&self, member: &Server, condition: &str, members: usize) {
+        let sql =
+            format!("SELECT count(*) FROM pg_stat_get_replication_leases() WHERE {condition}");
+        let holds = || {
+            query_one::<i64>(member, "postgres", &sql)
+                .ok()
+                .filter(|n| *n == members as i64)
+        };
+        wait_for(TIMEOUT * 3, holds).expect(condition);
     }
 
     /// Fails unless clients use loans, where the level has any.

@@ -28,6 +28,7 @@ use members::Group;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use support::daemons::corosync;
+use support::links::Links;
 
 /// Long enough for a loaded machine; what needs it all has failed.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -64,7 +65,9 @@ fn a_group_keeps_the_promises_of_each_isolation_level_under_faults() {
     if !cuts {
         eprintln!("skipped: cuts, as only root can make a network namespace");
     }
-    keeps_promises("group", &Group::of_three(), &level::chosen(), cuts);
+    keeps_promises("group", &Group::of_three(), &level::chosen(), |faults| {
+        faults.rounds(rounds(), cuts)
+    });
 }
 
 #[test]
@@ -75,20 +78,37 @@ fn so_does_a_group_that_uses_corosync() {
             "corosync",
             &Group::of_three().on_corosync(),
             &level::chosen()[..1],
-            true,
+            |faults| faults.rounds(rounds(), true),
         );
     }
 }
 
-fn keeps_promises(name: &str, group: &Group, levels: &[Level], cuts: bool) {
+#[test]
+fn so_does_a_group_with_one_bad_link_after_the_other() {
+    if let Some(links) = Links::lay() {
+        let troubles = |faults: &mut Faults<'_>| faults.troubles(rounds(), &links);
+        keeps_promises(
+            "uneven",
+            &Group::of_three(),
+            &level::chosen()[..1],
+            troubles,
+        );
+    }
+}
+
+fn rounds() -> u32 {
+    setting("PGR_TEST_SCALE").unwrap_or(1)
+}
+
+fn keeps_promises(name: &str, group: &Group, levels: &[Level], strike: impl Fn(&mut Faults<'_>)) {
     let seed = seed();
     for &level in levels {
         let start = Instant::now();
         group.reset(level);
         let path = file(name, level);
         let load = Load::new(&group.servers, &group.database, level, seed, &path);
-        let mut faults = Faults::new(group, &load, cuts);
-        load.while_running(|| faults.rounds(setting("PGR_TEST_SCALE").unwrap_or(1)));
+        let mut faults = Faults::new(group, &load);
+        load.while_running(|| strike(&mut faults));
         group.assert_identical();
         for server in &group.servers {
             load.assert_acknowledged_is_there(server);

@@ -34,6 +34,7 @@ impl World {
             f.shut_down,
             f.drain,
             f.separate,
+            f.narrow,
         ];
         let total: u64 = weights.iter().sum();
         if total == 0 {
@@ -74,6 +75,7 @@ impl World {
             Some(6) => self.copy_and_join(),
             Some(7) => self.stop(site),
             Some(12) => self.separate(site),
+            Some(13) => self.narrow_down(site),
             _ if self.servers[site].running.is_none() => {}
             Some(10) => {
                 self.ctx.trace(|| format!("site {site} shuts down"));
@@ -126,6 +128,21 @@ impl World {
             self.blocked.extend([(site, other), (other, site)]);
             self.heal_later();
         }
+    }
+
+    /// A server's network drops large packets, in one direction or in both.
+    fn narrow_down(&mut self, site: usize) {
+        let (outward, inward) = self
+            .ctx
+            .rng
+            .pick(&[(true, true), (true, false), (false, true)]);
+        self.ctx
+            .trace(|| format!("site {site} is narrow, outward: {outward}, inward: {inward}"));
+        for other in 0..self.servers.len() {
+            self.narrow.extend(outward.then_some((site, other)));
+            self.narrow.extend(inward.then_some((other, site)));
+        }
+        self.heal_later();
     }
 
     /// Some cuts outlast the lease of advisory locks.

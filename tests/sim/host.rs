@@ -40,7 +40,7 @@ impl Server {
             Input::PeerUp(peer) => {
                 running.supervision.connected.insert(peer);
                 running.node.step(input);
-                self.step(ctx, replica::Event::Connected);
+                self.step(ctx, replica::Event::Connected(peer));
             }
             Input::PeerDown(peer) => {
                 running.supervision.connected.remove(&peer);
@@ -169,7 +169,12 @@ impl Server {
             Effect::Remember(others) => {
                 running.supervision.remembered = others.iter().map(|m| m.id).collect();
             }
-            Effect::Log(Severity::Log, news) => ctx.trace(|| format!("{me}: {news}")),
+            Effect::Log(Severity::Log, news) => {
+                if news.contains("gives its read lease back") {
+                    ctx.check.locks.count("late");
+                }
+                ctx.trace(|| format!("{me}: {news}"));
+            }
             Effect::Log(Severity::Warning, _) => {
                 assert!(running.supervision.connected.is_empty(), "{me} was reached");
             }

@@ -18,7 +18,7 @@ use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::key::Lock;
 use pgr_core::locks::request::Question;
 use pgr_core::locks::server::Server as _;
-use pgr_core::mode::Release;
+use pgr_core::mode::{CURRENT_EDITION, Release};
 use pgr_core::replica;
 use support::machine::SLOTS;
 
@@ -155,7 +155,11 @@ impl Server {
         }
         if takes_defaults && ctx.rng.per_mille(2) {
             let ticket = Ticket { slot: 0, number: 0 };
-            self.step(ctx, replica::Event::Question(ticket, Question::Update {}));
+            let edition = CURRENT_EDITION;
+            self.step(
+                ctx,
+                replica::Event::Question(ticket, Question::Update { edition }),
+            );
         }
     }
 

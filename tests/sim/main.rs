@@ -22,6 +22,7 @@ mod supervision;
 mod system;
 mod tunnel;
 mod wait_rule;
+mod weather;
 mod world;
 
 use pgr_core::datadir::small_bounds;
@@ -29,6 +30,7 @@ use scenario::{Kind, Plant};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, Once};
+use weather::{FAR_TIME, Roles};
 use world::{Summary, World};
 
 const KINDS: [Kind; 3] = [Kind::GroupLocks, Kind::LocalLocks, Kind::OverSystem];
@@ -167,6 +169,8 @@ fn seeds_with_group_locks() {
         "schema change",
         "new defaults",
         "lagging",
+        "late",
+        "stuck frame",
         "loan with a list",
         "loan by policy",
         "borrowed lock",
@@ -190,6 +194,57 @@ fn seeds_with_local_locks() {
 #[test]
 fn seeds_over_systems() {
     seeds_of_rows(Kind::OverSystem);
+}
+
+/// Checks who has led and had leases in a few seeds, from the moment at which all had one.
+fn check_roles(kind: Kind, are_right: fn(&[Roles]) -> bool) {
+    let is_wrong = |seed: &u64| {
+        let summary = run(*seed, kind, Plant::None).unwrap_or_else(|why| panic!("{seed}: {why}"));
+        let mut all = summary.roles.into_iter();
+        let first = all.find(|roles| roles.without_lease.is_empty());
+        let roles = Vec::from_iter(first.into_iter().chain(all));
+        println!("{kind:?}, seed {seed}: {roles:?}");
+        !are_right(&roles)
+    };
+    let wrong = Vec::from_iter((1..=variable("LONG_SEEDS").unwrap_or(6)).filter(is_wrong));
+    assert!(wrong.is_empty(), "seeds {wrong:?} of {kind:?}");
+}
+
+fn moves(roles: &[Roles]) -> usize {
+    let pairs = roles.windows(2);
+    pairs
+        .filter(|pair| pair[0].leader != pair[1].leader)
+        .count()
+}
+
+#[test]
+fn drifting_and_bursty_delays_cost_no_lease_and_hardly_move_the_lead() {
+    check_roles(Kind::Drifting, |roles| {
+        !roles.is_empty() && roles.iter().all(|r| r.late.is_empty()) && moves(roles) <= 2
+    });
+}
+
+#[test]
+fn distant_members_give_up_lead_and_lease_within_ten_seconds_and_get_the_lease_again() {
+    check_roles(Kind::Distant, |roles| {
+        let at = |ms| roles.iter().rposition(|r| r.since <= ms).expect("roles");
+        let far = Vec::from_iter(0..roles[0].members / 2);
+        // While a far member leads, all promises take long, and none may be late.
+        let far_leads = (roles.windows(2))
+            .rfind(|pair| pair[1].since < FAR_TIME.end && far.contains(&pair[0].leader));
+        let moved = far_leads
+            .map_or(0, |pair| pair[1].since)
+            .max(FAR_TIME.start);
+        let meanwhile = &roles[at(moved + 10_000).min(at(FAR_TIME.end))..=at(FAR_TIME.end)];
+        let has_stepped_back = |r: &Roles| {
+            let lack = far.iter().all(|site| r.without_lease.contains(site));
+            lack && r.late == far && !far.contains(&r.leader)
+        };
+        moved <= FAR_TIME.start + 10_000
+            && meanwhile.iter().all(has_stepped_back)
+            && moves(meanwhile) <= 1
+            && roles[at(u64::MAX)].late.is_empty()
+    });
 }
 
 fn seeds_of(kind: Kind, count: u64) -> Summary {
@@ -246,10 +301,9 @@ fn replay() {
     if let Some(seed) = variable("SEED") {
         let name = std::env::var("KIND").unwrap_or_else(|_| format!("{:?}", KINDS[0]));
         let is_it = |kind: &Kind| format!("{kind:?}").eq_ignore_ascii_case(&name);
-        let kind = KINDS
-            .into_iter()
-            .find(is_it)
-            .unwrap_or_else(|| panic!("KIND is one of {KINDS:?}"));
+        let all = [&KINDS[..], &[Kind::Drifting, Kind::Distant]].concat();
+        let kind = all.iter().copied().find(is_it);
+        let kind = kind.unwrap_or_else(|| panic!("KIND is one of {all:?}"));
         return println!("{:?}", World::new(seed, kind, Plant::None, true).run());
     }
     for kind in KINDS {

@@ -6,6 +6,8 @@ use pgr_core::gcs::egcs::members::JoinReply;
 use pgr_core::gcs::{Input, TICK_MS};
 use pgr_core::ids::MemberId;
 
+const NARROW_BYTES: usize = 1400;
+
 impl World {
     pub fn site_of(&self, member: MemberId) -> Option<usize> {
         self.servers.iter().position(|s| s.member == Some(member))
@@ -33,7 +35,15 @@ impl World {
             {
                 continue;
             }
-            let delay = ctx.rng.between(0, ctx.scenario.net_delay_max);
+            let mut delay = ctx.rng.between(0, ctx.scenario.net_delay_max);
+            if !ctx.healed {
+                delay += ctx.scenario.weather.delay(from, site, ctx.now);
+            }
+            // Nothing passes a frame that is stuck in its connection.
+            if bytes.len() > NARROW_BYTES && self.narrow.contains(&(from, site)) {
+                ctx.check.locks.count("stuck frame");
+                self.blocked.insert((from, site));
+            }
             let epoch = link.epoch;
             let (number, at) = link.way(from, site).send(ctx.now + delay);
             let frame = Happening::Frame {
@@ -166,6 +176,7 @@ impl World {
     }
 
     pub fn heal(&mut self) {
+        self.narrow.clear();
         let blocked = std::mem::take(&mut self.blocked);
         // What was lost in between breaks the stream.
         for (a, b) in blocked {

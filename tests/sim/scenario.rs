@@ -2,6 +2,7 @@
 
 use crate::lockers::habits::Habits;
 use crate::system::{Flaws, SYSTEMS};
+use crate::weather::Weather;
 use pgr_core::coordinator::GroupParameters;
 use pgr_core::mode::CURRENT_EDITION;
 use support::rng::Rng;
@@ -107,6 +108,10 @@ pub enum Kind {
     LocalLocks,
     /// Likewise, and one of [`SYSTEMS`] carries the connections.
     OverSystem,
+    /// The defaults, for minutes without a fault, while the delays of all links drift and burst.
+    Drifting,
+    /// The same, but a minority is far away for most of that time.
+    Distant,
 }
 
 #[derive(Clone, Debug)]
@@ -128,6 +133,7 @@ pub struct Scenario {
     pub safety_ticks: u64,
     /// Milliseconds.
     pub net_delay_max: u64,
+    pub weather: Weather,
     pub disk_delay_max: u64,
     /// Writes to the log that take seconds, per mille.
     pub disk_stalls: u64,
@@ -175,6 +181,7 @@ pub struct Faults {
     pub shut_down: u64,
     pub drain: u64,
     pub separate: u64,
+    pub narrow: u64,
 }
 
 /// Bytes of log that no seed reaches.
@@ -187,7 +194,8 @@ impl Scenario {
     }
 
     pub fn of(rng: &mut Rng, kind: Kind, plant: Plant) -> Scenario {
-        let calm = rng.per_mille(if kind == Kind::GroupLocks { 200 } else { 150 });
+        let is_long = matches!(kind, Kind::Drifting | Kind::Distant);
+        let calm = is_long || rng.per_mille(if kind == Kind::GroupLocks { 200 } else { 150 });
         let weight = |rng: &mut Rng, max| {
             if rng.per_mille(500) {
                 rng.below(max)
@@ -215,6 +223,7 @@ impl Scenario {
             shut_down: weight(rng, 6),
             drain: weight(rng, 6),
             separate: weight(rng, 10),
+            narrow: weight(rng, 6),
         };
         let mut scenario = Scenario {
             plant,
@@ -227,6 +236,7 @@ impl Scenario {
             transactions: rng.between(20, 200) * rng.pick(&[1, 1, 1, 4]),
             safety_ticks: rng.between(30, 250),
             net_delay_max: rng.pick(&[2, 5, 20, 80]),
+            weather: Weather::default(),
             disk_delay_max: rng.pick(&[1, 5, 20, 150]),
             disk_stalls: if calm { 0 } else { rng.pick(&[0, 0, 5, 50]) },
             think_max: rng.pick(&[5, 30, 100]),
@@ -267,7 +277,34 @@ impl Scenario {
         scenario.parameters.backlog_max = scenario.parameters.queue_bytes / 200;
         match kind {
             Kind::GroupLocks => scenario.with_locks(rng, calm),
-            _ => scenario,
+            Kind::Drifting | Kind::Distant => scenario.for_minutes(rng, kind),
+            Kind::LocalLocks | Kind::OverSystem => scenario,
+        }
+    }
+
+    /// Sessions of all members commit at similar rates.
+    fn for_minutes(self, rng: &mut Rng, kind: Kind) -> Scenario {
+        let members = rng.pick(&[3, 3, 5]);
+        let far_sites = if kind == Kind::Distant {
+            members / 2
+        } else {
+            0
+        };
+        Scenario {
+            members,
+            locking: Some(Habits::brisk(rng)),
+            has_priorities: false,
+            transactions: 0,
+            safety_ticks: 1200,
+            net_delay_max: 2,
+            weather: Weather::changing(rng, (0..far_sites).collect()),
+            disk_delay_max: 1,
+            helper_failures: 0,
+            holds: 0,
+            slow_sites: 0,
+            keep_bytes: KEEP_ALL,
+            parameters: GroupParameters::default(),
+            ..self
         }
     }
 
@@ -300,6 +337,7 @@ impl Scenario {
             transactions: rng.pick(&[0, 0, self.transactions]),
             safety_ticks: rng.between(100, 200),
             net_delay_max: rng.pick(&[2, 5, 10, 40]),
+            weather: Weather::steady(Vec::from_iter((!calm && rng.per_mille(300)).then_some(0))),
             disk_delay_max: rng.pick(&[1, 5, 20]),
             helper_failures: if calm { 0 } else { rng.pick(&[0, 0, 0, 5]) },
             holds: self.holds / 10,

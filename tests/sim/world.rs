@@ -9,6 +9,7 @@ use crate::model::GROUP;
 use crate::scenario::{Kind, Plant, Scenario};
 use crate::server::Server;
 use crate::tunnel::Tunnel;
+use crate::weather::Roles;
 use bytes::Bytes;
 use pgr_core::coordinator::{Event, Outcome, Replicated, birth_with_locks};
 use pgr_core::gcs::egcs::log::{Checkpoint, Member};
@@ -250,6 +251,8 @@ pub struct World {
     pub tunnels: BTreeMap<usize, Tunnel>,
     /// Ordered pairs between which nothing passes, silently.
     pub blocked: BTreeSet<(usize, usize)>,
+    /// Ordered pairs that the first large frame blocks.
+    pub narrow: BTreeSet<(usize, usize)>,
     pub paused: BTreeMap<usize, Pause>,
     pub stopped: Option<usize>,
 }
@@ -271,6 +274,8 @@ pub struct Summary {
     /// Messages that a follower has delivered before all others.
     pub early: u64,
     pub gids: u64,
+    /// Who led and had leases, whenever that changed while faults could happen.
+    pub roles: Vec<Roles>,
     /// Ticks from healing until every member had served a write.
     pub recovery_ticks: u64,
     pub events: u64,
@@ -320,6 +325,7 @@ impl World {
             links: BTreeMap::new(),
             tunnels: BTreeMap::new(),
             blocked: BTreeSet::new(),
+            narrow: BTreeSet::new(),
             paused: BTreeMap::new(),
             stopped: None,
         };
@@ -373,8 +379,13 @@ impl World {
     pub fn run(mut self) -> Summary {
         let mut events = 0;
         let safety_end = self.ctx.scenario.safety_ticks * TICK_MS;
+        let (mut roles, mut next_look) = (Vec::new(), 0);
         while self.ctx.now < safety_end {
             self.turn();
+            if self.ctx.now >= next_look {
+                next_look += TICK_MS;
+                self.note_roles(&mut roles);
+            }
             events += 1;
         }
         self.heal_for_good();
@@ -405,6 +416,7 @@ impl World {
             together: self.ctx.check.together,
             early: self.ctx.check.early,
             gids: self.ctx.check.last_gid().0,
+            roles,
             recovery_ticks,
             events,
             hash: self.ctx.hash,

@@ -4,8 +4,10 @@
 pub mod archive;
 pub mod away;
 pub mod daemons;
+pub mod delay_line;
 pub mod incidents;
 pub mod installed;
+pub mod links;
 pub mod machine;
 mod ports;
 pub mod rng;

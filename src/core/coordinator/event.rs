@@ -526,6 +526,8 @@ pub struct Stats {
     pub passive: Option<PassiveStats>,
     /// Last GID of the order that was delivered here.
     pub last_ordered: Gid,
+    /// Number of the messages of the order that were delivered here.
+    pub delivered: u64,
     /// Number of changesets in the queue and in helpers.
     pub apply_queue: usize,
     /// Bytes of the changesets that wait in memory.

@@ -1,18 +1,21 @@
-//! What a member decides beside the total order: what it tells of its health, who should lead, how
-//! fast it may commit, and what its other processes see of the group. It does no I/O.
+//! What a member decides beside the total order: what it tells of its health, who should lead,
+//! whether it wants a read lease, how fast it may commit, and what its other processes see of the
+//! group. It does no I/O.
 
 use super::event::{MemberStats, Stats};
 use super::message::Role;
 use super::retention::{Growth, Space};
-use super::vitals::{Monitor, Time, Vitals};
+use super::vitals::{LeaseWish, Monitor, Time, Vitals};
 use crate::changeset::fragment::FragmentsOf;
 use crate::gcs::{Leadership, LogSize, MemberInfo, Retention, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
+use crate::locks::directory::Directory;
 use crate::locks::manager::Surroundings;
 use crate::mode::Release;
 use crate::shmem::control::Reports;
 use crate::shmem::health::HealthRow;
+use crate::shmem::leases::NoLease;
 use crate::shmem::members::{MemberRow, OpenRow};
 use bytes::Bytes;
 use std::sync::atomic::Ordering::Relaxed;
@@ -55,8 +58,10 @@ pub struct Situation<'a> {
     pub space: Option<Space>,
     /// How long its log is.
     pub log_size: LogSize,
-    /// Whether the group's mode lets a member become `lagging`.
-    pub may_lag: bool,
+    /// The group's mode, and who has a read lease.
+    pub directory: &'a Directory,
+    /// `replication_read_lease`; `None` for `auto`.
+    pub wants_lease: Option<bool>,
     /// With `replication_drain`: whether it has given up its homes and its lease.
     pub drain: Option<bool>,
 }
@@ -72,6 +77,8 @@ pub enum Duty {
     Stalled(bool),
     /// This member can't keep up with the others, or can again.
     Lagging(bool),
+    /// Logs that this member gives its read lease back for being late, or wants it again.
+    Late(bool),
     /// Stores where the others are, in case this member loses its log.
     Remember(Vec<MemberInfo>),
     /// Aborts this transaction if it is idle, because it keeps too much of the log.
@@ -96,6 +103,7 @@ pub struct Supervisor {
     started: Time,
     was_stalled: bool,
     lags: bool,
+    lease: LeaseWish,
     /// The last leader that was another member, and when it was that.
     predecessor: Option<(MemberId, Time)>,
     /// The part of [`Supervisor::surroundings`] that depends on health.
@@ -121,6 +129,7 @@ impl Supervisor {
             started: now,
             was_stalled: false,
             lags: false,
+            lease: LeaseWish::Wanted,
             predecessor: None,
             health: Surroundings::default(),
             members: Vec::new(),
@@ -133,6 +142,7 @@ impl Supervisor {
     /// Takes back what holds only while a member runs.
     pub fn close(reports: &Reports) {
         reports.health.set(&[]);
+        reports.leases.set(&[]);
         reports.pacer.set(None);
         reports.online_as.store(GroupState::Off as u32, Relaxed);
         reports.disks.work_since.store(0, Relaxed);
@@ -140,9 +150,9 @@ impl Supervisor {
     }
 
     /// Records who leads. Returns the leader if it is a new one.
-    pub fn led_by(&mut self, leadership: Leadership) -> Option<MemberId> {
+    pub fn led_by(&mut self, leadership: Leadership, now: Time) -> Option<MemberId> {
         self.leader = leadership.leader;
-        self.monitor.led_by(leadership)
+        self.monitor.led_by(leadership, now)
     }
 
     /// Records that another member has connected.
@@ -216,6 +226,7 @@ impl Supervisor {
             voter: info.voter,
             connected: is_me,
             is_passive: false,
+            is_adrift: false,
             role: if is_me {
                 self.role
             } else {
@@ -237,7 +248,9 @@ impl Supervisor {
     /// Counts a tick: writes the reports, and returns what is to be done.
     pub fn tick(&mut self, at: &Situation, reports: &Reports) -> Vec<Duty> {
         self.report(at, reports);
-        let mut duties = self.exchange_vitals(at, reports);
+        let mut duties = Vec::from_iter(self.choose_lease(at));
+        duties.extend(self.exchange_vitals(at, reports));
+        self.report_leases(at, reports);
         duties.extend(self.watch_disks(at, reports));
         self.watch_log(at, reports, &mut duties);
         duties.extend(self.watch_fitness(at, reports));
@@ -284,6 +297,7 @@ impl Supervisor {
             MemberRow {
                 connected,
                 is_passive: m.role != Role::Applies,
+                is_adrift: self.monitor.is_adrift(m.info.id, at.now),
                 last_committed,
                 flushed,
                 ..self.row(&m.info)
@@ -292,10 +306,54 @@ impl Supervisor {
         self.show_members(stats.members.iter().map(row).collect(), reports);
     }
 
+    /// Decides whether this member wants a read lease.
+    fn choose_lease(&mut self, at: &Situation) -> Option<Duty> {
+        let voters = Vec::from_iter(self.members.iter().filter(|m| m.voter).map(|m| m.id));
+        (self.monitor).measure(&voters, &|id| at.directory.has_lease(id), at.now);
+        let wish = match at.wants_lease {
+            None if self.monitor.is_late() && at.directory.mode().earns_leases() => LeaseWish::Late,
+            Some(false) => LeaseWish::Off,
+            None | Some(true) => LeaseWish::Wanted,
+        };
+        match (std::mem::replace(&mut self.lease, wish), wish) {
+            (LeaseWish::Wanted, LeaseWish::Late) => Some(Duty::Late(true)),
+            (LeaseWish::Late, LeaseWish::Wanted) => Some(Duty::Late(false)),
+            _ => None,
+        }
+    }
+
+    /// What a member has lately said of itself.
+    fn vitals_of(&self, member: &MemberRow, now: Time) -> Option<Vitals> {
+        let health = (self.monitor).health(member.id, Gid::ZERO, member.connected, now);
+        health.vitals
+    }
+
+    fn report_leases(&self, at: &Situation, reports: &Reports) {
+        let lacks = |m: &MemberRow| {
+            Some(match self.vitals_of(m, at.now).filter(|_| !m.is_adrift) {
+                _ if !at.directory.is_on => NoLease::LocalLocks,
+                _ if at.directory.has_lease(m.id) => return None,
+                None => NoLease::Away,
+                Some(vitals) if vitals.role == MemberRole::Witness => NoLease::Witness,
+                Some(_) if !m.voter => NoLease::NoVote,
+                Some(vitals) if vitals.state != GroupState::Online => NoLease::State,
+                Some(vitals) => match vitals.lease {
+                    LeaseWish::Off => NoLease::Setting,
+                    LeaseWish::Late => NoLease::Late,
+                    LeaseWish::Wanted => NoLease::Pending,
+                },
+            })
+        };
+        let row = |m: &MemberRow| self.monitor.lease_row(m.id, lacks(m), at.now);
+        (reports.leases).set(&Vec::from_iter(self.members.iter().map(row)));
+    }
+
     fn exchange_vitals(&mut self, at: &Situation, reports: &Reports) -> Vec<Duty> {
         let own = Vitals {
             role: self.role,
             ordered: at.stats.last_ordered,
+            delivered: Some(at.stats.delivered),
+            lease: self.lease,
             ..at.vitals
         };
         let (peers, voters): (Vec<_>, _) = (self.peers().map(|m| m.id).collect(), self.voters());
@@ -374,7 +432,7 @@ impl Supervisor {
             .map(|mean| mean.min(probe))
             .max(at.log_waits);
         let lags = self.monitor.lags(flush, &self.voters(), at.now)
-            && at.may_lag
+            && at.directory.mode().sheds_slow_members()
             && at.stats.state == GroupState::Online;
         let state = match at.drain {
             Some(true) if self.leader != Some(self.me) => GroupState::Drained,
@@ -395,20 +453,27 @@ impl Supervisor {
                 && at.now - *last < SUCCESSION_TIME
                 && (at.unreachable.contains(id) || !(at.connected)(*id))
         };
-        let yields = |m: &&MemberRow| {
-            let vitals = self
-                .monitor
-                .health(m.id, Gid::ZERO, m.connected, at.now)
-                .vitals;
-            vitals.is_some_and(|vitals| vitals.state.yields())
+        let those = |holds: &dyn Fn(Vitals) -> bool| {
+            let members = self.members.iter();
+            let those = members.filter(|m| self.vitals_of(m, at.now).is_some_and(holds));
+            those.map(|m| m.id).collect()
         };
+        let all = self.members.iter().map(|m| m.id);
         let voters = self.voters();
         let heirs = self.monitor.fit(&voters, at.now).map(|(id, _)| id);
         let gives_up =
             at.vitals.state.yields() && Release::of(at.stats.common.features) >= Release::V0_4;
         self.health = Surroundings {
             vanished_leader: self.predecessor.filter(has_vanished).map(|(id, _)| id),
-            unfit: self.members.iter().filter(yields).map(|m| m.id).collect(),
+            unfit: those(&|vitals| vitals.state.yields()),
+            declining: those(&|vitals| vitals.lease != LeaseWish::Wanted),
+            is_late: self.lease == LeaseWish::Late,
+            promises_early: at.directory.mode().earns_leases()
+                && self.monitor.promises_early(at.now),
+            behind: all
+                .filter(|id| self.monitor.stands_behind(*id, at.now))
+                .collect(),
+            round_trips: self.monitor.round_trips().clone(),
             heir: heirs
                 .min_by_key(|id| self.leader != Some(*id))
                 .filter(|_| gives_up),

@@ -1,159 +1,54 @@
-//! What members tell each other of their health, who should lead, and how fast they may commit.
+//! What members tell each other of their health: who should lead, who has earned a read lease, and
+//! how fast they may commit.
 //!
 //! These frames go beside the total order, so that a member is heard whose disk or majority is
 //! gone. Nothing that members must agree on depends on them. Earlier releases drop them.
-//!
-//! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, little endian. Later
-//! releases may append more.
 
 mod clocks;
+mod distances;
 mod fitness;
+mod frame;
 mod lag;
+mod lease;
 mod pace;
+mod placement;
+mod progress;
+mod promise_times;
+mod quickness;
 #[cfg(test)]
 mod tests;
-mod writers;
 
-use crate::codec::Codec;
-use crate::gcs::Leadership;
 use crate::gcs::egcs::kind::ByLibrary;
-use crate::gcs::side::Side;
+use crate::gcs::{Leadership, TICK_MS};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::shmem::clock::Bounds;
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
+use distances::{Distances, Smoothed};
 use fitness::{Fitness, Form};
+use frame::Frame;
 use lag::History;
+use lease::Lease;
 use pace::Pace;
+use placement::Placement;
+use progress::Progress;
+use promise_times::PromiseTimes;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use writers::Writers;
 
+pub use frame::{LeaseWish, Vitals};
 pub use lag::Time;
 
-const FIRST_BYTE: u8 = Side::Vitals as u8;
-/// Time between two frames to a member, unless there is news or this one is behind.
+/// Most time between two frames to a member, unless there is news or this one is behind.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Each frame measures a round trip. So about this many go to other members in each tick.
+const FRAMES_A_TICK: usize = 6;
 /// What a member has said counts for so long.
 const VALIDITY: Duration = Duration::from_secs(3);
 /// The copy that a member has given holds the log for so long after that member's last word.
 const COPY_VALIDITY: Duration = Duration::from_secs(600);
-/// A member that is further behind gets no leadership for its priority.
+/// A member that is further behind gets no leadership for its priority, or for the writers.
 const LAG_MAX: Duration = Duration::from_secs(1);
-
-/// What a member says of itself.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Vitals {
-    /// Its state, as its clients see it.
-    pub state: GroupState,
-    /// What it is meant to be.
-    pub role: MemberRole,
-    /// Its `replication_leader_priority`.
-    pub priority: u16,
-    /// The term of its engine.
-    pub term: u64,
-    /// New leaders that it has seen in this incarnation.
-    pub elections: u64,
-    /// Last GID that it has got.
-    pub ordered: Gid,
-    /// Last GID that it shows.
-    pub committed: Gid,
-    /// Time that a flush of its group log takes.
-    pub flush: Option<Duration>,
-    /// Its [versions](crate::gcs::egcs::kind::versions) of the collation libraries.
-    pub collations: ByLibrary<u16>,
-    /// Its `max_prepared_transactions`. Earlier releases and witnesses tell none.
-    pub max_prepared: Option<u32>,
-    /// What its clock shows, as a `TimestampTz`. It is read after the time of the tick.
-    pub clock: Option<i64>,
-    /// The GID after which a copy that it has given needs the log. It is told only with a clock.
-    pub copy: Option<Gid>,
-}
-
-impl Vitals {
-    /// Whether the member can do all that a leader does.
-    fn is_fit(&self) -> bool {
-        self.state == GroupState::Online && self.role == MemberRole::Voter
-    }
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Frame {
-    vitals: Vitals,
-    /// The member that an administrator wants as the leader after this term.
-    requested_leader: Option<MemberId>,
-    /// The sender's clock.
-    sent: Time,
-    /// `sent` of the receiver's last frame, plus the time for which the sender has had that.
-    echo: Option<Time>,
-    /// The clocks of third members. A receiver that has just started may never hear them.
-    other_clocks: Vec<clocks::Relayed>,
-}
-
-impl Frame {
-    fn encode(&self) -> Bytes {
-        let v = &self.vitals;
-        let micros = |time: Option<Duration>| time.map_or(u64::MAX, |time| time.as_micros() as u64);
-        let mut out = vec![FIRST_BYTE, v.state as u8, v.role as u8];
-        out.put_u16_le(v.priority);
-        for word in [
-            v.term,
-            v.elections,
-            v.ordered.0,
-            v.committed.0,
-            micros(v.flush),
-        ] {
-            out.put_u64_le(word);
-        }
-        v.collations
-            .into_iter()
-            .for_each(|version| out.put_u16_le(version));
-        out.put_u16_le(self.requested_leader.map_or(0, |member| member.0));
-        out.put_u64_le(micros(Some(self.sent)));
-        out.put_u64_le(micros(self.echo));
-        if v.max_prepared.is_some() || v.clock.is_some() {
-            out.put_u32_le(v.max_prepared.unwrap_or(u32::MAX));
-        }
-        if let Some(time) = v.clock {
-            out.put_i64_le(time);
-            self.other_clocks.put(&mut out);
-            v.copy.iter().for_each(|gid| gid.put(&mut out));
-        }
-        out.into()
-    }
-
-    fn decode(mut bytes: Bytes) -> Option<Frame> {
-        let time = |micros| (micros != u64::MAX).then(|| Duration::from_micros(micros));
-        bytes.try_get_u8().ok()?;
-        let mut frame = Frame {
-            vitals: Vitals {
-                max_prepared: None,
-                clock: None,
-                copy: None,
-                state: GroupState::from_u32(bytes.try_get_u8().ok()?.into())?,
-                role: MemberRole::from_u8(bytes.try_get_u8().ok()?)?,
-                priority: bytes.try_get_u16_le().ok()?,
-                term: bytes.try_get_u64_le().ok()?,
-                elections: bytes.try_get_u64_le().ok()?,
-                ordered: Gid(bytes.try_get_u64_le().ok()?),
-                committed: Gid(bytes.try_get_u64_le().ok()?),
-                flush: time(bytes.try_get_u64_le().ok()?),
-                collations: [bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?],
-            },
-            requested_leader: Some(MemberId(bytes.try_get_u16_le().ok()?))
-                .filter(|member| member.0 != 0),
-            sent: time(bytes.try_get_u64_le().ok()?)?,
-            echo: time(bytes.try_get_u64_le().ok()?),
-            other_clocks: Vec::new(),
-        };
-        frame.vitals.max_prepared = bytes.try_get_u32_le().ok().filter(|max| *max != u32::MAX);
-        frame.vitals.clock = bytes.try_get_i64_le().ok();
-        let rest = &mut &bytes[..];
-        frame.other_clocks = Codec::get(rest).unwrap_or_default();
-        frame.vitals.copy = Codec::get(rest);
-        Some(frame)
-    }
-}
 
 /// The last frame of another member.
 #[derive(Clone, Debug)]
@@ -163,6 +58,15 @@ struct PeerVitals {
     round_trip: Option<Duration>,
     lag: Duration,
     clock: Option<clocks::Reading>,
+    history: PeerHistory,
+}
+
+/// What follows from all its frames.
+#[derive(Clone, Debug, Default)]
+struct PeerHistory {
+    round_trip: Smoothed,
+    flush: Smoothed,
+    progress: Progress,
 }
 
 impl PeerVitals {
@@ -200,7 +104,13 @@ pub struct Monitor {
     history: History,
     pace: Pace,
     fitness: Fitness,
-    writers: Writers,
+    placement: Placement,
+    lease: Lease,
+    /// The timed commits of this member.
+    pub promise_times: PromiseTimes,
+    own_flush: Smoothed,
+    /// As of the end of the last period, which was at that time.
+    distances: (Distances, Time),
     /// Whether an administrator has asked for this member, and no other one has led since.
     is_chosen: bool,
 }
@@ -263,26 +173,30 @@ impl Monitor {
             history: History::default(),
             pace: Pace::default(),
             fitness: Fitness::default(),
-            writers: Writers::default(),
+            placement: Placement::default(),
+            lease: Lease::new(me),
+            promise_times: PromiseTimes::default(),
+            own_flush: Smoothed::default(),
+            distances: Default::default(),
             is_chosen: false,
         }
     }
 
     /// Records who leads. Returns the leader if it is a new one.
-    pub fn led_by(&mut self, leadership: Leadership) -> Option<MemberId> {
+    pub fn led_by(&mut self, leadership: Leadership, now: Time) -> Option<MemberId> {
         if leadership.term != self.own.term {
             (self.own.term, self.requested_leader) = (leadership.term, None);
         }
         let leader = leadership.leader.filter(|_| self.led != Some(leadership))?;
         self.own.elections += u64::from(self.led.replace(leadership).is_some());
         self.is_chosen &= leader == self.me;
-        self.writers.begin_term(self.own.elections > 0);
+        self.placement.begin_term(leader, now);
         Some(leader)
     }
 
     /// Counts a commit that would be quicker if its member led.
     pub fn wrote(&mut self, origin: MemberId) {
-        self.writers.count(origin);
+        self.placement.count(origin);
     }
 
     /// The time between two commits of this member that keeps the lag of the `voters` below
@@ -345,11 +259,11 @@ impl Monitor {
     ) -> Vec<(MemberId, Bytes)> {
         // Origins pace their commits by these frames.
         let is_behind = self.history.lag(own.committed, now) >= pace::LAG_MIN;
-        let news = |vitals: Vitals| (vitals.state, vitals.priority, vitals.copy);
+        let news = |vitals: Vitals| (vitals.state, vitals.priority, vitals.copy, vitals.lease);
         if is_behind || news(own) != news(self.own) {
             self.told.clear();
         }
-        self.writers.tick(now);
+        self.own_flush.add(own.flush);
         self.own = Vitals {
             term: self.own.term,
             elections: self.own.elections,
@@ -358,8 +272,10 @@ impl Monitor {
         self.history.ordered(own.ordered, now);
         self.requested_leader
             .take_if(|(_, since)| now - *since > VALIDITY);
+        let skipped = connected.len().saturating_sub(1) / FRAMES_A_TICK;
+        let interval = INTERVAL.min(Duration::from_millis(TICK_MS * skipped as u64));
         self.told
-            .retain(|id, at| connected.contains(id) && now - *at < INTERVAL);
+            .retain(|id, at| connected.contains(id) && now - *at < interval);
         let due = connected.iter().filter(|id| !self.told.contains_key(id));
         let frames: Vec<_> = due
             .map(|id| (*id, self.frame_for(*id, now).encode()))
@@ -380,6 +296,7 @@ impl Monitor {
                 .filter(|(other, _)| **other != id)
                 .filter_map(|(other, peer)| peer.clock?.relay(*other, self.own.clock?, now))
                 .collect(),
+            links: self.links(now),
         }
     }
 
@@ -395,7 +312,9 @@ impl Monitor {
         // Without its delay, a reading gives no upper bound. So an older one is worth more.
         let older = self.heard.get(&from).and_then(|peer| peer.clock);
         let older = older.filter(|older| older.delay_max.is_some() && round_trip.is_none());
+        let history = self.learn_from(from, &frame, round_trip, now);
         let mut heard = PeerVitals {
+            history,
             at: now,
             round_trip,
             clock: None,
@@ -503,11 +422,16 @@ impl Monitor {
             if let Some(requested) = requested {
                 return vec![requested];
             }
-            let writer = self.writers.main().filter(|_| !self.is_chosen);
-            fit.retain(|(id, heard)| {
-                let rank = (heard.frame.vitals.priority, Some(*id) == writer);
-                rank > (self.own.priority, false) && heard.lag < LAG_MAX
-            });
+            fit.retain(|(_, heard)| heard.lag < LAG_MAX);
+            let priority = |heard: &PeerVitals| heard.frame.vitals.priority;
+            if fit
+                .iter()
+                .all(|(_, heard)| priority(heard) <= self.own.priority)
+            {
+                fit.retain(|(_, heard)| priority(heard) == self.own.priority && !self.is_chosen);
+                let mut better = self.placement.better().iter().copied();
+                return Vec::from_iter(better.find(|best| fit.iter().any(|(id, _)| id == best)));
+            }
         }
         let Some(best) = fit
             .iter()
@@ -521,7 +445,10 @@ impl Monitor {
             };
         };
         fit.retain(|(_, heard)| heard.frame.vitals.priority == best);
-        fit.into_iter().map(|(id, _)| id).collect()
+        let is_close = |id: &MemberId| self.distances.0.is_close(*id);
+        let has_close = fit.iter().any(|(id, _)| is_close(id));
+        let best = fit.into_iter().map(|(id, _)| id);
+        best.filter(|id| is_close(id) || !has_close).collect()
     }
 
     /// The leaders that administrators have asked for in this term.

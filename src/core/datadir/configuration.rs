@@ -38,6 +38,7 @@ const OWN: &[&str] = &[
     "replication_local_databases",
     "replication_member_role",
     "replication_provider",
+    "replication_read_lease",
     "replication_ssl_",
     "ssl_ca_file",
     "ssl_cert_file",

@@ -12,6 +12,26 @@ pub enum Side {
     Locks = 0xC2,
     /// A client's cancel request.
     Cancel = 0xC3,
+    /// A [`padding`].
+    Padding = 0xC4,
+}
+
+/// More than a packet has, even a jumbo frame.
+const PADDING_BYTES: usize = 10 << 10;
+
+/// A frame that only fills packets. A network that drops large packets passes heartbeats, but
+/// nothing that follows this on its connection. Earlier releases drop it.
+#[must_use]
+pub fn padding(wants_answer: bool) -> Vec<u8> {
+    let mut frame = vec![Side::Padding as u8, wants_answer.into()];
+    frame.resize(PADDING_BYTES, 0);
+    frame
+}
+
+/// The answer to a [`padding`], which tries the other direction.
+#[must_use]
+pub fn answer_to_padding(frame: &[u8]) -> Option<Vec<u8>> {
+    (frame.get(1) == Some(&1)).then(|| padding(false))
 }
 
 impl Side {
@@ -19,8 +39,14 @@ impl Side {
     #[must_use]
     pub fn of(frame: &[u8]) -> Option<Side> {
         let first = *frame.first()?;
-        [Side::Transfer, Side::Vitals, Side::Locks, Side::Cancel]
-            .into_iter()
-            .find(|side| *side as u8 == first)
+        [
+            Side::Transfer,
+            Side::Vitals,
+            Side::Locks,
+            Side::Cancel,
+            Side::Padding,
+        ]
+        .into_iter()
+        .find(|side| *side as u8 == first)
     }
 }

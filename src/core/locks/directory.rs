@@ -249,8 +249,8 @@ impl Directory {
         }
     }
 
-    /// The member with the oldest read lease. That changes only when it stops, fails, lags or is
-    /// drained.
+    /// The member with the oldest read lease. That changes only when it stops, fails, lags, is late
+    /// or is drained.
     #[must_use]
     pub fn senior(&self) -> Option<(MemberId, Incarnation)> {
         let lessees = self
@@ -296,6 +296,12 @@ impl Directory {
     #[must_use]
     pub fn fencing_token(&self, member: MemberId) -> u64 {
         self.fencing_tokens.get(&member).map_or(0, |t| t.since)
+    }
+
+    /// Whether a member has a read lease.
+    #[must_use]
+    pub fn has_lease(&self, member: MemberId) -> bool {
+        (self.fencing_tokens.get(&member)).is_some_and(|t| t.lease != 0)
     }
 
     /// The home of a space.

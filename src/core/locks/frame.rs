@@ -195,6 +195,13 @@ fields!(Frame {
 });
 
 impl Frame {
+    /// Whether this is a probe whose sender hears nothing from the receiver over their own
+    /// connection. A probe has no fencing tokens, and says this by `sent`.
+    #[must_use]
+    pub fn says_unheard(&self) -> bool {
+        self.fencing_tokens == (0, 0) && self.sent == 1
+    }
+
     /// The bytes on the connection.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {

@@ -72,6 +72,8 @@ pub(super) struct Link {
     pub fencing_tokens: (u64, u64),
     /// Ticks since the other end was heard.
     pub silence: u32,
+    /// Ticks since it has last shown that messages get through in both directions.
+    pub standstill: u32,
     /// Messages that are not acknowledged. So many came before them, and so many of them were sent.
     unacknowledged: VecDeque<(u64, Message)>,
     acknowledged: u64,
@@ -92,6 +94,7 @@ impl Link {
         Link {
             fencing_tokens,
             silence: 0,
+            standstill: 0,
             unacknowledged: VecDeque::new(),
             acknowledged: 0,
             sent: 0,
@@ -153,6 +156,9 @@ impl Link {
     pub fn receive(&mut self, frame: Frame) {
         self.silence = 0;
         let count = frame.received.saturating_sub(self.acknowledged);
+        if (count > 0 || self.unacknowledged.is_empty()) && frame.sent <= self.received {
+            self.standstill = 0;
+        }
         if let count @ 1.. = (count as usize).min(self.unacknowledged.len()) {
             let arrived = self.unacknowledged.drain(..count).take(self.sent);
             self.in_flight -= arrived.map(|(_, message)| weight(&message)).sum::<usize>();
@@ -230,6 +236,7 @@ impl Link {
 
     pub fn tick(&mut self) {
         self.silence = self.silence.saturating_add(1);
+        self.standstill = self.standstill.saturating_add(1);
         // Copies for a member that doesn't read would pile up in its connection.
         if self.sent > 0 && self.silence <= RESEND_TICKS {
             self.stalled += 1;

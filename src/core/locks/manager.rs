@@ -28,6 +28,7 @@ use super::server::Server;
 use super::survey::Findings;
 use crate::ids::{Gid, Incarnation, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 /// Frames that were sent under fencing tokens which this member doesn't know yet are kept up to
 /// this number. Others are sent again.
@@ -50,6 +51,16 @@ pub struct Surroundings {
     pub unfit: BTreeSet<MemberId>,
     /// If this is one of them: the member that is to get its homes.
     pub heir: Option<MemberId>,
+    /// The members that want no read lease although they are fit. This may be one of them.
+    pub declining: BTreeSet<MemberId>,
+    /// Whether it does so for being late. It then promises as if it had a lease.
+    pub is_late: bool,
+    /// Whether it promises what it has only delivered, even if that makes its readers wait.
+    pub promises_early: bool,
+    /// The members that have long delivered nothing, although there is more.
+    pub behind: BTreeSet<MemberId>,
+    /// The round trips between members, each pair in both orders.
+    pub round_trips: BTreeMap<(MemberId, MemberId), Duration>,
     /// Whether it can't keep up with the others.
     pub is_sick: bool,
     /// Whether its log takes no writes, so that it can't follow the directory.

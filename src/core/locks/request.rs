@@ -183,8 +183,11 @@ pub enum Question {
         /// Whether it begins.
         is_on: bool,
     },
-    /// Gives the group the defaults of this release. There is no answer.
-    Update {},
+    /// Gives the group newer defaults. There is no answer.
+    Update {
+        /// Their edition.
+        edition: u8,
+    },
     /// Has the other members begin a job. There is no answer.
     Delegate {
         /// The job to begin.
@@ -235,7 +238,7 @@ variants!(Question {
     8 => Search {},
     9 => Signal { member, pid, terminates },
     10 => Switch { is_on },
-    11 => Update {},
+    11 => Update { edition },
     12 => Delegate { job },
     13 => Collect {},
     14 => Peek { space, last },

@@ -43,8 +43,8 @@ pub enum Event {
     Ahead(Ticket, Ahead, Option<Space>),
     /// Another member has sent a frame beside the total order.
     Frame(Side, MemberId, Bytes),
-    /// A connection with another member has been opened.
-    Connected,
+    /// A connection with this member has been opened. The engine has sent nothing over it yet.
+    Connected(MemberId),
     /// An administrator wants this member to lead.
     SetLeader(MemberId),
 }
@@ -72,6 +72,8 @@ pub struct Condition {
     pub idle_log_bytes: Option<u64>,
     /// The room for its log, once that is known.
     pub space: Option<DiskSpace>,
+    /// `replication_read_lease`; `None` for `auto`.
+    pub wants_lease: Option<bool>,
     /// `replication_drain`.
     pub drains: bool,
     /// Whether homes stay where they are, however their relations are used.

@@ -9,10 +9,10 @@ use crate::coordinator::cancel::Forwarder;
 use crate::coordinator::supervisor::{Duty, Situation, Supervisor};
 use crate::coordinator::{self, Coordinator, GcsCommand, Outcome};
 use crate::gcs::Gcs;
-use crate::gcs::side::Side;
+use crate::gcs::side::{self, Side};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId};
-use crate::locks::directory::Directory;
+use crate::locks::directory::{Claim, Directory};
 use crate::locks::manager::{Manager, Output, Surroundings};
 use crate::locks::stock::Saved;
 use bytes::Bytes;
@@ -96,7 +96,10 @@ impl<S: Server> Replica<S> {
             Event::Question(ticket, question) => self.locks.question(ticket, question),
             Event::Ahead(ticket, request, fetches) => self.locks.ahead(ticket, request, fetches),
             Event::Frame(side, from, frame) => self.frame(side, from, frame, out),
-            Event::Connected => self.supervisor.reached(self.locks.server().reports()),
+            Event::Connected(member) => {
+                self.supervisor.reached(self.locks.server().reports());
+                out.push(Effect::Send(member, side::padding(false).into()));
+            }
             Event::SetLeader(member) => {
                 let now = self.server().monotonic();
                 self.supervisor.monitor.request_leader(member, now);
@@ -106,7 +109,14 @@ impl<S: Server> Replica<S> {
 
     fn frame(&mut self, side: Side, from: MemberId, frame: Bytes, out: &mut Vec<Effect>) {
         match side {
-            Side::Locks => self.locks.frame(from, &frame),
+            Side::Locks => {
+                self.locks.frame(from, &frame);
+                self.time_promises();
+            }
+            Side::Padding => {
+                let answer = side::answer_to_padding(&frame);
+                out.extend(answer.map(|answer| Effect::Send(from, answer.into())));
+            }
             Side::Cancel => out.extend(self.cancels.frame(from, &frame).map(Effect::Cancel)),
             Side::Transfer => out.push(Effect::Transfer(from, frame)),
             Side::Vitals => {
@@ -116,7 +126,39 @@ impl<S: Server> Replica<S> {
         }
     }
 
+    fn time_promises(&mut self) {
+        let (times, server) = (
+            &mut self.supervisor.monitor.promise_times,
+            self.locks.server(),
+        );
+        for (member, gid) in self.locks.promised() {
+            times.promised(member, gid, || server.monotonic());
+        }
+    }
+
+    fn passed(&mut self, gid: Gid, origin: MemberId, claim: Option<Claim>) {
+        self.locks.committed(gid, origin, claim);
+        let Some(Claim { slot, .. }) = claim else {
+            return;
+        };
+        let (monitor, server) = (&mut self.supervisor.monitor, self.locks.server());
+        monitor.wrote(origin);
+        if origin == self.core.identity().0
+            && (monitor.promise_times).ordered(slot, gid, || server.monotonic())
+        {
+            // A quicker member may have promised it already.
+            self.time_promises();
+        }
+    }
+
     fn step_core(&mut self, event: coordinator::Event, gcs: &mut impl Gcs, out: &mut Vec<Effect>) {
+        if let coordinator::Event::Multicast {
+            claim: Some(claim), ..
+        } = &event
+        {
+            let now = self.server().monotonic();
+            (self.supervisor.monitor.promise_times).sent(claim.slot, claim.is_awaited, now);
+        }
         self.core.step(event, &mut self.core_effects);
         // The answer to a multicast has effects of its own. They follow those that are waiting.
         let mut effects = std::mem::take(&mut self.core_effects);
@@ -144,12 +186,7 @@ impl<S: Server> Replica<S> {
                     .locks
                     .confirmed(matches!(outcome, Outcome::BarrierReached { .. }));
             }
-            Core::Passed { gid, origin, claim } => {
-                if claim.is_some() {
-                    self.supervisor.monitor.wrote(origin);
-                }
-                return self.locks.committed(gid, origin, claim);
-            }
+            Core::Passed { gid, origin, claim } => return self.passed(gid, origin, claim),
             Core::Directory(directory, last_gid) => {
                 self.follow(*directory, last_gid, out);
                 Effect::Placement(self.placement(gcs))
@@ -238,7 +275,10 @@ impl<S: Server> Replica<S> {
 
     fn note_leader(&mut self, gcs: &impl Gcs, out: &mut Vec<Effect>) {
         let leadership = gcs.leadership();
-        if let Some(leader) = self.supervisor.led_by(leadership) {
+        if let Some(leader) = self
+            .supervisor
+            .led_by(leadership, self.server().monotonic())
+        {
             let news = format!("member {leader} is the leader, in term {}", leadership.term);
             out.push(Effect::Log(Severity::Log, news));
         }
@@ -263,7 +303,8 @@ impl<S: Server> Replica<S> {
             idle_log_bytes: condition.idle_log_bytes,
             space: condition.space,
             log_size: gcs.log_size(),
-            may_lag: self.locks.directory().mode().sheds_slow_members(),
+            directory: self.locks.directory(),
+            wants_lease: condition.wants_lease,
             drain: condition.drains.then(|| self.locks.has_yielded()),
         };
         for duty in self
@@ -292,6 +333,15 @@ impl<S: Server> Replica<S> {
             Duty::Lagging(lags) => {
                 self.step_core(coordinator::Event::Lagging(lags), gcs, out);
                 Effect::Lagging(lags)
+            }
+            Duty::Late(is_late) => {
+                let news = match is_late {
+                    true => {
+                        "this member gives its read lease back, because its promises keep coming much later than those of a majority"
+                    }
+                    false => "this member asks for a read lease again",
+                };
+                Effect::Log(Severity::Log, news.into())
             }
             Duty::Remember(others) => Effect::Remember(others),
             Duty::AbortIdle(of) => Effect::AbortIdle(of),

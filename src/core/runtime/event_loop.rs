@@ -11,7 +11,7 @@ use super::delivered::Recorder;
 use super::flush_clock::FlushClock;
 use super::host::{Host, News, Status};
 use super::log::LogFiles;
-use super::peers::{Notice, Peers};
+use super::peers::Peers;
 use super::reread::Reread;
 use super::run_queue::RunQueue;
 use super::segments::LogFailure;
@@ -277,6 +277,10 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
                 let frame = bytes.slice(transfer::GUEST_PREFIX.len()..);
                 self.host.guest_frame(connection, frame);
             }
+            Input::PeerUp(member) => {
+                self.step(Event::Connected(member));
+                self.gcs.step(input);
+            }
             input => self.gcs.step(input),
         }
     }
@@ -375,9 +379,6 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
         self.peers.tick(&mut *self.backend, &mut self.inputs);
         for notice in self.peers.notices() {
             self.host.notice(&notice);
-            if matches!(notice, Notice::Up(_)) {
-                self.step(Event::Connected);
-            }
         }
         if Release::of(stats.common.features) >= Release::V0_2 {
             (self.peers).refuse_plain(&mut *self.backend, &mut self.inputs);

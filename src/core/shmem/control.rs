@@ -233,6 +233,8 @@ pub struct Reports {
     pub log: super::health::LogReport,
     /// Health of the members, for the statistics view.
     pub health: HealthTable,
+    /// Their read leases, for the statistics view.
+    pub leases: super::leases::LeaseTable,
     /// Members, for the statistics view.
     pub members: MemberTable,
     /// Large transactions, for the statistics view.

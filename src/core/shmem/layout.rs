@@ -82,6 +82,8 @@ pub struct ProcSlot {
     pub wants_gid: AtomicU64,
     /// The news that it waits for.
     pub watched: Watched,
+    /// Whether it sleeps in a wait of this library. Written by the process.
+    pub asleep: super::relay::Asleep,
     /// Lowest `lock_gid` of its transaction. Written by the process; see `horizon.rs`.
     pub oldest_lock_gid: AtomicU64,
     /// Ticket of the transaction that was told to abort, 0 for none. Written by helpers after the
@@ -230,7 +232,7 @@ impl Shape {
             size_of::<ProcSlot>() * self.slots as usize,
             align_of::<ProcSlot>(),
         );
-        let dirty = place(8 * self.dirty_words(), 8);
+        let dirty = place(2 * 8 * self.dirty_words(), 8);
         let lists = place(size_of::<FreeLists>(), align_of::<FreeLists>());
         let meta = place(
             size_of::<BlockMeta>() * self.blocks as usize,
@@ -277,6 +279,7 @@ impl Shape {
 struct Offsets {
     control: usize,
     slots: usize,
+    /// The bits of [`Shared::dirty`], and then those of [`Shared::relay`].
     dirty: usize,
     lists: usize,
     meta: usize,
@@ -320,7 +323,7 @@ impl Shared {
                     ..ProcSlot::default()
                 });
             }
-            for i in 0..shape.dirty_words() {
+            for i in 0..2 * shape.dirty_words() {
                 (base.add(o.dirty).cast::<AtomicU64>().add(i)).write(AtomicU64::new(0));
             }
             base.add(o.lists)
@@ -419,11 +422,21 @@ impl Shared {
     /// One bit for each slot that has sent something. See `wake.rs`.
     #[must_use]
     pub(super) fn dirty(self) -> &'static [AtomicU64] {
+        &self.bits()[..self.shape.dirty_words()]
+    }
+
+    /// The wake-ups that the coordinator has left to others.
+    #[must_use]
+    pub fn relay(self) -> super::relay::Relay<'static> {
+        super::relay::Relay(&self.bits()[self.shape.dirty_words()..])
+    }
+
+    fn bits(self) -> &'static [AtomicU64] {
         // SAFETY: as in `control`.
         unsafe {
             std::slice::from_raw_parts(
                 self.base.add(self.offsets.dirty).cast(),
-                self.shape.dirty_words(),
+                2 * self.shape.dirty_words(),
             )
         }
     }

@@ -100,6 +100,8 @@ pub struct MemberRow {
     pub connected: bool,
     /// Whether it applies no changesets.
     pub is_passive: bool,
+    /// Whether it is silent, or gets nowhere in the total order, even if it is connected.
+    pub is_adrift: bool,
     /// What it has last said that it is meant to be.
     pub role: MemberRole,
     /// Last committed GID that it reported.
@@ -114,7 +116,7 @@ impl MemberRow {
     /// Whether the member can answer a question that its helpers get.
     #[must_use]
     pub fn answers(&self) -> bool {
-        self.connected && !self.is_passive
+        self.connected && !self.is_passive && !self.is_adrift
     }
 
     /// Its role in the statistics view. A learner does not vote yet.
@@ -148,6 +150,7 @@ impl MemberTable {
                     | u64::from(row.voter) << 16
                     | u64::from(row.connected) << 17
                     | u64::from(row.is_passive) << 18
+                    | u64::from(row.is_adrift) << 19
                     | (row.role as u64) << 24,
             );
             words.push(row.last_committed.0);
@@ -178,6 +181,7 @@ impl MemberTable {
                 voter: w[0] & 1 << 16 != 0,
                 connected: w[0] & 1 << 17 != 0,
                 is_passive: w[0] & 1 << 18 != 0,
+                is_adrift: w[0] & 1 << 19 != 0,
                 role: MemberRole::from_u8((w[0] >> 24) as u8).unwrap_or_default(),
                 last_committed: Gid(w[1]),
                 flushed: Gid(w[2]),
@@ -269,6 +273,7 @@ mod tests {
             voter: i.is_multiple_of(2),
             connected: i.is_multiple_of(3),
             is_passive: i.is_multiple_of(5),
+            is_adrift: i.is_multiple_of(7),
             role: MemberRole::from_u8(i as u8 % 3).unwrap(),
             last_committed: Gid(i.into()),
             flushed: Gid(7),

@@ -29,7 +29,13 @@ struct View {
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 14] = [
+const VIEWS: [View; 15] = [
+    View {
+        name: c"pg_stat_replication_leases",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_leases AS
+            SELECT * FROM pg_catalog.pg_stat_get_replication_leases()",
+        since: Release::V0_6,
+    },
     View {
         name: c"pg_stat_replication_log",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_log AS
@@ -139,7 +145,14 @@ struct Function {
     since: Release,
 }
 
-const FUNCTIONS: [Function; 15] = [
+const FUNCTIONS: [Function; 16] = [
+    Function {
+        name: "pg_stat_get_replication_leases",
+        arguments: "",
+        rest: "RETURNS TABLE (member_id int4, has_lease bool, reason text, promise_seconds float8,
+            delay_seconds float8, late_fraction float8) VOLATILE PARALLEL RESTRICTED ROWS 3",
+        since: Release::V0_6,
+    },
     Function {
         name: "pg_stat_get_replication_log",
         arguments: "",

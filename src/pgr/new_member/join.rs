@@ -17,7 +17,8 @@ use std::path::Path;
 
 /// Settings that say what one member is to its group, with their defaults.
 const OWN_SETTINGS: &str = "SELECT name, boot_val FROM pg_settings
-    WHERE name IN ('replication_member_role', 'replication_leader_priority', 'replication_drain')";
+    WHERE name IN ('replication_member_role', 'replication_leader_priority', 'replication_drain',
+        'replication_read_lease')";
 
 /// The source's tablespaces outside of its data directory.
 const LOCATIONS: &str =

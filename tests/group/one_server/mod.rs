@@ -26,6 +26,7 @@ mod maintenance;
 mod net;
 mod old_snapshots;
 mod one_holder;
+mod pace;
 mod pids;
 mod pins;
 mod reads;

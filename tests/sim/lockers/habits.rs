@@ -102,6 +102,23 @@ impl Habits {
         }
     }
 
+    /// Short transactions that keep no other member waiting.
+    pub fn brisk(rng: &mut Rng) -> Habits {
+        Habits {
+            edition: CURRENT_EDITION,
+            has_order: true,
+            elects: false,
+            dawdling: 0,
+            drawing: 250,
+            preparing: 0,
+            holding: 0,
+            migrating: 0,
+            blurring: 0,
+            trespassing: 0,
+            ..Habits::random(rng, false)
+        }
+    }
+
     fn random(rng: &mut Rng, has_faults: bool) -> Habits {
         let current = CURRENT_EDITION;
         Habits {

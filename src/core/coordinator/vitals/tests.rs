@@ -1,3 +1,4 @@
+use super::frame::FIRST_BYTE;
 use super::*;
 use proptest::prelude::*;
 
@@ -24,6 +25,7 @@ fn frame(vitals: Vitals, requested_leader: Option<MemberId>) -> Bytes {
         sent: ms(0),
         echo: None,
         other_clocks: Vec::new(),
+        links: BTreeMap::new(),
     }
     .encode()
 }
@@ -109,68 +111,87 @@ fn a_request_for_a_leader_ends_with_its_term() {
     monitor.frame(TWO, frame(online(0), Some(THREE)), ms(1));
     assert_eq!(monitor.successors(&[TWO, THREE], false, ms(2)), [THREE]);
     assert_eq!(
-        monitor.led_by(Leadership {
-            term: 2,
-            leader: Some(ONE)
-        }),
+        monitor.led_by(
+            Leadership {
+                term: 2,
+                leader: Some(ONE)
+            },
+            ms(2)
+        ),
         Some(ONE)
     );
     assert_eq!(monitor.successors(&[TWO, THREE], false, ms(3)), []);
 }
 
-#[test]
-fn after_an_election_the_lead_follows_no_writer_for_a_minute() {
-    let mut monitor = Monitor::new(ONE);
-    for (term, leader) in [(1, TWO), (2, ONE)] {
-        let leader = Some(leader);
-        monitor.led_by(Leadership { term, leader });
-    }
-    let rest = writers::REST.as_secs();
-    assert_eq!(after_writes(&mut monitor, online(1), 0..rest, [0, 50]), []);
-    assert_eq!(
-        after_writes(&mut monitor, online(1), rest..rest + 2, [0, 50]),
-        [TWO]
-    );
-}
-
-/// Runs for some seconds, in each of which members 1 and 2 commit so often. Returns the successors.
+/// Member 1 leads. Runs for some seconds, in each of which members 1 and 2 commit so often.
+/// Returns the successors.
 fn after_writes(
     monitor: &mut Monitor,
     second: Vitals,
     seconds: std::ops::Range<u64>,
     commits: [u32; 2],
 ) -> Vec<MemberId> {
+    let leader = Some(ONE);
+    monitor.led_by(Leadership { term: 1, leader }, ms(0));
     for now in seconds.clone().map(|second| ms(second * 1000)) {
         (0..commits[0]).for_each(|_| monitor.wrote(ONE));
         (0..commits[1]).for_each(|_| monitor.wrote(TWO));
-        monitor.frame(TWO, frame(second, None), now);
+        let mut said = Frame::decode(frame(second, None)).expect("a frame");
+        said.echo = Some(now - ms(2));
+        monitor.frame(TWO, said.encode(), now);
+        monitor.measure(&[ONE, TWO], &|_| true, now);
         monitor.tick(online(1), &[], now);
     }
     monitor.successors(&[TWO], false, ms(seconds.end * 1000))
 }
 
 #[test]
-fn the_member_that_does_nearly_all_writes_leads_unless_another_was_chosen() {
+fn the_lead_goes_to_the_writers_unless_a_priority_or_a_choice_keeps_it() {
     let mut monitor = Monitor::new(ONE);
     let m = &mut monitor;
-    assert_eq!(after_writes(m, online(1), 1..9, [20, 80]), []);
+    assert_eq!(after_writes(m, online(1), 1..9, [45, 55]), []);
     assert_eq!(after_writes(m, online(1), 9..19, [0, 1]), []);
-    assert_eq!(after_writes(m, online(1), 19..20, [5, 95]), []);
-    assert_eq!(after_writes(m, online(1), 20..21, [5, 95]), [TWO]);
-    assert_eq!(
-        after_writes(m, online(0), 21..25, [5, 95]),
-        [],
-        "a lower priority"
-    );
+    assert_eq!(after_writes(m, online(1), 19..21, [5, 95]), [TWO]);
+    assert_eq!(after_writes(m, online(0), 21..25, [5, 95]), []);
     m.request_leader(ONE, ms(25_000));
     assert_eq!(after_writes(m, online(1), 25..60, [0, 100]), []);
-    for (term, leader) in [(2, THREE), (3, ONE)] {
-        m.led_by(Leadership {
-            term,
-            leader: Some(leader),
-        });
+    let leader = Some(THREE);
+    m.led_by(Leadership { term: 2, leader }, ms(60_000));
+    assert_eq!(after_writes(m, online(1), 60..63, [0, 100]), [TWO]);
+}
+
+#[test]
+fn a_member_that_is_heard_and_delivers_nothing_is_adrift() {
+    let at = |delivered| Vitals {
+        delivered: Some(delivered),
+        ..online(0)
+    };
+    // It stands behind, it is behind and moves, and it has all there is.
+    let cases: [(fn(u64) -> u64, bool); 3] = [(|_| 5, true), (|tick| tick, false), (|_| 99, false)];
+    for (delivered, is_adrift) in cases {
+        let mut monitor = Monitor::new(ONE);
+        for tick in 0..40 {
+            monitor.tick(at(99), &[], ms(tick * 100));
+            monitor.frame(TWO, frame(at(delivered(tick)), None), ms(tick * 100));
+        }
+        assert_eq!(monitor.is_adrift(TWO, ms(4000)), is_adrift);
+        assert!(monitor.is_adrift(TWO, ms(4000) + VALIDITY), "it is silent");
+        assert!(!monitor.is_adrift(THREE, ms(4000)), "it tells no vitals");
     }
-    assert_eq!(after_writes(m, online(1), 60..123, [0, 100]), [TWO]);
+}
+
+#[test]
+fn a_frame_keeps_what_this_release_has_added() {
+    let vitals = Vitals {
+        delivered: Some(7),
+        copy: Some(Gid(3)),
+        lease: LeaseWish::Late,
+        ..online(0)
+    };
+    let mut whole = Frame::decode(frame(vitals, None)).expect("a frame");
+    assert_eq!(whole.vitals, vitals);
+    whole.links.insert(TWO, Default::default());
+    assert_eq!(Frame::decode(whole.encode()), Some(whole));
 }
 
 proptest! {

@@ -1,6 +1,6 @@
 //! When homes move. Each move stops the grants of its spaces for a round trip or two, and helps
 //! only if it lasts. So a relation leaves the default home only while one member has it nearly
-//! alone.
+//! alone, or several that are much nearer to each other than to that home.
 //!
 //! The choice of a home affects only speed. A move is safe at any time, because it takes effect in
 //! the total order, and the new home learns all held locks before it grants one:
@@ -17,6 +17,7 @@ use crate::locks::frame::Message;
 use crate::locks::key::{Owner, Space};
 use crate::locks::server::Server;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// No home moves while a member has been silent for so many ticks, because it would have to report.
 const QUIET_TICKS: u32 = 3;
@@ -24,6 +25,11 @@ const QUIET_TICKS: u32 = 3;
 const LEAD_TICKS: u32 = 20;
 /// A relation moves only if it had so many transactions in a period.
 const USES_MIN: u64 = 8;
+/// A member is near another if it is so many times nearer to that than to the default home, and by
+/// this time. The first factor moves a relation, and the second keeps it there.
+const NEARER_TO_GO: u32 = 4;
+const NEARER_TO_STAY: u32 = 2;
+const NEARER_BY: Duration = Duration::from_millis(4);
 /// A relation stays where it is while members other than its next home hold more of its keys. That
 /// home would grant nothing until it had learned them all.
 const STAYING_KEYS: usize = 16 << 10;
@@ -83,21 +89,34 @@ impl<S: Server> Manager<S> {
         let (leader, ticks) = &mut self.homes.leader;
         let is_same = std::mem::replace(leader, self.around.leader) == self.around.leader;
         *ticks = if is_same { ticks.saturating_add(1) } else { 0 };
-        let has_lease =
-            |member| (self.directory.fencing_tokens.get(&member)).is_some_and(|t| t.lease != 0);
+        let is_settled =
+            |member| self.directory.has_lease(member) || self.around.declining.contains(&member);
         if let (Some(heir), LEAD_TICKS..) = self.homes.leader
             && self.directory.mode().home_follows_leader()
             && self.directory.default.member == self.me
             && heir != self.me
-            && has_lease(heir)
+            && is_settled(heir)
             && self.may_move_to(heir)
         {
             self.order(Order::Yield { heir });
         }
     }
 
-    /// Ends a period. A relation goes to the member with nine tenths of its transactions. It
-    /// returns to the default home if its own has less than two thirds.
+    /// The transactions of a member, and of those that are so many times nearer to it than to the
+    /// default home.
+    fn uses_near(&self, home: MemberId, uses: &BTreeMap<MemberId, u64>, factor: u32) -> u64 {
+        let round_trip = |from, to| self.around.round_trips.get(&(from, to)).copied();
+        let is_near = |member| {
+            let both =
+                round_trip(member, home).zip(round_trip(member, self.directory.default.member));
+            member == home || both.is_some_and(|(near, far)| near * factor + NEARER_BY <= far)
+        };
+        let near = uses.iter().filter(|(member, _)| is_near(**member));
+        near.map(|(_, count)| count).sum()
+    }
+
+    /// Ends a period. A relation goes to the member that has nine tenths of its transactions
+    /// nearby. It returns to the default home if its own has less than two thirds nearby.
     pub(super) fn move_homes(&mut self) {
         let homes = &mut self.homes;
         homes.moved.swap(0, 1);
@@ -110,10 +129,18 @@ impl<S: Server> Manager<S> {
         let own = (self.server).with_table(|table| table.take_uses(uses.keys().copied()));
         for ((space, mut members), own) in uses.into_iter().zip(own) {
             *members.entry(self.me).or_default() += u64::from(own);
-            let (all, own) = (members.values().sum::<u64>(), members[&self.me]);
-            let member = match members.into_iter().find(|(_, uses)| uses * 10 >= all * 9) {
-                Some((member, _)) => member,
-                None if own * 3 < all * 2 => self.directory.default.member,
+            let all = members.values().sum::<u64>();
+            let is_central =
+                |id: &MemberId| self.uses_near(*id, &members, NEARER_TO_GO) * 10 >= all * 9;
+            let central = members.iter().filter(|(id, _)| is_central(id));
+            // Among neighbours, it moves on only to one that has it nearly alone.
+            let rank =
+                |(id, own): &(&MemberId, &u64)| (**own * 10 >= all * 9, **id == self.me, **own);
+            let member = match central.max_by_key(rank) {
+                Some((member, _)) => *member,
+                None if self.uses_near(self.me, &members, NEARER_TO_STAY) * 3 < all * 2 => {
+                    self.directory.default.member
+                }
                 None => self.me,
             };
             if all >= USES_MIN

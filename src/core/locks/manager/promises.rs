@@ -1,8 +1,9 @@
 //! Fresh reads. A member with a read lease promises that its statements see a GID, and a commit is
 //! acknowledged when all such members have promised its GID.
 //!
-//! A member promises what it shows. If it is slow to apply, or nobody reads there, it promises what
-//! it has only delivered. Then its statements wait until it shows that.
+//! A member promises what it shows. If it is slow to apply, its promises have been late, or nobody
+//! reads there, it promises what it has only delivered. Then its statements wait until it shows
+//! that.
 //!
 //! Why a read under a lease misses no acknowledged commit: a member relies on its lease for
 //! `READ_LEASE` from the moment at which it *asked* for a read barrier, if that barrier was reached
@@ -41,11 +42,13 @@ pub(super) struct Peer {
     pub is_due: bool,
     /// Ticks since a frame has come over its own connection.
     silence: u32,
+    /// Ticks for which it is still believed not to hear this member over that connection.
+    unheard: u32,
 }
 
 impl Peer {
     pub fn is_cut_off(&self) -> bool {
-        self.silence >= RELAY_TICKS
+        self.silence >= RELAY_TICKS || self.unheard > 0
     }
 }
 
@@ -81,6 +84,18 @@ impl<S: Server> Manager<S> {
         others
             .map(|(member, t)| (*member, t.lease))
             .filter(|(_, lease)| *lease != 0)
+    }
+
+    /// What the other members have promised.
+    pub fn promised(&self) -> impl Iterator<Item = (MemberId, Gid)> + use<'_, S> {
+        (self.promises.peers.iter()).map(|(member, peer)| (*member, peer.promised))
+    }
+
+    /// Whether this member does without a lease by its own wish. One member must keep its lease,
+    /// because singletons run on such a member.
+    pub(super) fn declines_lease(&self) -> bool {
+        let declines = |member| self.around.declining.contains(&member);
+        declines(self.me) && (self.lessees()).any(|(other, _)| !declines(other) || other < self.me)
     }
 
     /// Resets what an earlier incarnation has published. Its GIDs may be those of another group.
@@ -136,6 +151,7 @@ impl<S: Server> Manager<S> {
             link.tick();
             let peer = self.promises.peers.entry(*member).or_default();
             (peer.is_due, peer.silence) = (true, peer.silence.saturating_add(1));
+            peer.unheard = peer.unheard.saturating_sub(1);
             if peer.silence == RELAY_TICKS {
                 link.rewind();
             }
@@ -144,6 +160,7 @@ impl<S: Server> Manager<S> {
                 let probe = Frame {
                     from: self.me,
                     to: *member,
+                    sent: (peer.silence >= RELAY_TICKS).into(),
                     ..Frame::default()
                 };
                 self.out.push(Output::Frame(*member, probe.encode()));
@@ -162,10 +179,7 @@ impl<S: Server> Manager<S> {
     /// Handles a commit whose session waits for the promises.
     pub(super) fn awaited(&mut self, gid: Gid, origin: MemberId, slot: u32) {
         if origin != self.me {
-            if self
-                .own_fencing_token()
-                .is_some_and(|fencing_token| fencing_token.lease != 0)
-            {
+            if (self.own_fencing_token()).is_some_and(|own| own.lease != 0 || self.around.is_late) {
                 self.promises
                     .peers
                     .entry(origin)
@@ -211,6 +225,12 @@ impl<S: Server> Manager<S> {
         let peer = self.promises.peers.entry(frame.from).or_default();
         if via == frame.from {
             peer.silence = 0;
+        }
+        if frame.says_unheard()
+            && std::mem::replace(&mut peer.unheard, RELAY_TICKS) == 0
+            && let Some(link) = self.links.get_mut(&frame.from)
+        {
+            link.rewind();
         }
         peer.is_due |= link::is_full(frame);
         peer.promised = peer.promised.max(frame.promised);
@@ -260,7 +280,8 @@ impl<S: Server> Manager<S> {
         let has_readers =
             self.promises.had_readers || self.server.lock_state().has_readers.load(Relaxed);
         self.promises.promised = self.promises.promised.max(visible);
-        if self.promises.awaits_apply() && (is_behind || !has_readers) {
+        if self.promises.awaits_apply() && (is_behind || !has_readers || self.around.promises_early)
+        {
             self.promise_delivered();
         }
         debug_assert!(

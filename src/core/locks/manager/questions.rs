@@ -8,7 +8,6 @@ use crate::locks::key::{Lock, Mode, Owner, Space};
 use crate::locks::request::{Answer, Question, WaitPolicy};
 use crate::locks::server::Server;
 use crate::locks::table::Table;
-use crate::mode::CURRENT_EDITION;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -61,9 +60,7 @@ impl<S: Server> Manager<S> {
     pub fn question(&mut self, ticket: Ticket, question: Question) {
         match question {
             Question::Switch { is_on } => self.out.push(Output::Order(Order::Switch { is_on })),
-            Question::Update {} => self.out.push(Output::Order(Order::Update {
-                edition: CURRENT_EDITION,
-            })),
+            Question::Update { edition } => self.out.push(Output::Order(Order::Update { edition })),
             Question::Spread { gid } => self.spread(ticket, gid),
             _ if self.since() == 0 => self.answer(ticket, Answer::Lost {}),
             Question::Doubt { doubt } => self.note_doubt(ticket, doubt),

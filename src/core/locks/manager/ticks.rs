@@ -1,10 +1,12 @@
 //! What the manager asks of the total order, and when: its own fencing token and lease, and the end
-//! of those of silent members.
+//! of those of members that are silent or make no progress.
 
 use super::{Manager, Output, Surroundings};
+use crate::gcs::side;
 use crate::ids::MemberId;
 use crate::limits::{EXPEL_DOWN_TICKS, EXPEL_TICKS, MOVE_TICKS, READ_LEASE};
 use crate::locks::directory::Order;
+use crate::locks::link::Link;
 use crate::locks::server::Server;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -14,6 +16,11 @@ const REPEAT_TICKS: u64 = 5;
 /// A member expels others only when it has been in step with the group for so many ticks. Until
 /// then their silence may be its own fault.
 const STEADY_TICKS: u32 = 3;
+/// It expels one that it still hears only after so many. That one may need longer to be in step.
+const LONG_STEADY_TICKS: u32 = 10;
+/// When a link has stood still for so many ticks, the member tries whether its own large packets
+/// get through. If they don't, it is out of step before it could expel anybody.
+const PADDING_TICKS: u32 = 3;
 /// A new leader expels its vanished predecessor after this many ticks. The leader has just heard
 /// from a majority.
 const VANISHED_TICKS: u32 = 5;
@@ -70,7 +77,8 @@ impl<S: Server> Manager<S> {
         self.yield_homes();
         self.ask_for_token_and_lease();
         self.ask_for_confirmation();
-        self.expel_silent();
+        self.try_connections();
+        self.expel_unsound();
         self.free_advisory(now);
         self.server.with_table(|table| table.age_prefetched());
         self.age_unconfirmed();
@@ -124,6 +132,7 @@ impl<S: Server> Manager<S> {
             .lock_state()
             .is_confirmed(self.server.now(), READ_LEASE);
         self.ticks.had_lease |= own.lease != 0;
+        let declines = self.around.heir.is_some() || self.declines_lease();
         if self.server.lock_state().has_resigned(fencing_token) {
             self.order(Order::Expel {
                 member,
@@ -135,9 +144,7 @@ impl<S: Server> Manager<S> {
             .is_confirmed(Duration::ZERO, READ_LEASE)
         {
             self.ask_for_confirmation();
-        } else if own.lease != 0
-            && (self.around.heir.is_some() || own.lease == self.promises.returned)
-        {
+        } else if own.lease != 0 && (declines || own.lease == self.promises.returned) {
             self.return_lease(own.lease);
         } else if own.lease != 0 && !self.around.is_voter {
             self.order(Order::Revoke {
@@ -145,7 +152,7 @@ impl<S: Server> Manager<S> {
                 lease: own.lease,
             });
         } else if own.lease == 0
-            && self.around.heir.is_none()
+            && !declines
             && self.around.is_voter
             && is_confirmed
             && (!self.ticks.had_lease || self.ticks.steady >= LEASE_AGAIN_TICKS)
@@ -162,18 +169,28 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    fn expel_silent(&mut self) {
+    fn try_connections(&mut self) {
+        let is_due = |link: &Link| link.standstill % EXPEL_DOWN_TICKS == PADDING_TICKS;
+        if self.links.values().any(is_due) {
+            let padding = |member: &MemberId| Output::Frame(*member, side::padding(true));
+            self.out.extend(self.around.connected.iter().map(padding));
+        }
+    }
+
+    fn expel_unsound(&mut self) {
         let timeout = |member: MemberId| match self.around.connected.contains(&member) {
             _ if self.around.vanished_leader == Some(member) => Some(VANISHED_TICKS),
             _ if self.ticks.steady < STEADY_TICKS => None,
             true => Some(EXPEL_TICKS),
             false => Some(EXPEL_DOWN_TICKS),
         };
-        let silent = self
-            .links
-            .iter()
-            .filter(|(m, link)| timeout(**m).is_some_and(|ticks| link.silence >= ticks));
-        let orders = silent.map(|(member, link)| Order::Expel {
+        let is_unsound = |(member, link): &(&MemberId, &Link)| {
+            let is_stuck = link.standstill >= EXPEL_TICKS || self.around.behind.contains(member);
+            timeout(**member).is_some_and(|ticks| link.silence >= ticks)
+                || is_stuck && self.ticks.steady >= LONG_STEADY_TICKS
+        };
+        let unsound = self.links.iter().filter(is_unsound);
+        let orders = unsound.map(|(member, link)| Order::Expel {
             member: *member,
             fencing_token: link.fencing_tokens.1,
         });

@@ -159,6 +159,11 @@ typedef enum PgrGuessForm
 #define PGR_ACTIVITY_GROUP	1
 #define PGR_ACTIVITY_MEMBER	2
 
+/* Values of replication_read_lease. */
+#define PGR_READ_LEASE_AUTO	0
+#define PGR_READ_LEASE_ON	1
+#define PGR_READ_LEASE_OFF	2
+
 /* Values of replication_member_role. */
 #define PGR_ROLE_VOTER		0
 #define PGR_ROLE_NON_VOTER	1
@@ -827,6 +832,18 @@ extern void pgr_do_before_later_snapshot(void);
 /* Counts the occasions on which this process may have learnt what others have done. */
 extern PGDLLIMPORT uint64 pgr_news;
 
+/* Counts those of them that are only the end of a statement. */
+extern PGDLLIMPORT uint64 pgr_statement_ends;
+
+extern PGDLLIMPORT uint64 pgr_client_reads;
+
+/* The process is about to read from its client's socket, or has done so. */
+static inline void
+pgr_reads_client(void)
+{
+	pgr_client_reads++;
+}
+
 /* The process is about to wait for this event. */
 static inline void
 pgr_waits(uint32 event)
@@ -843,6 +860,7 @@ static inline void
 pgr_next_statement(void)
 {
 	pgr_statement_waited = false;
+	pgr_statement_ends++;
 	pgr_news++;
 }
 

@@ -14,6 +14,12 @@ pub struct DelayLine {
     queue: Sender<(Instant, Action)>,
 }
 
+impl Default for DelayLine {
+    fn default() -> DelayLine {
+        DelayLine::new()
+    }
+}
+
 impl DelayLine {
     /// Begins without a delay.
     pub fn new() -> DelayLine {
@@ -29,10 +35,12 @@ impl DelayLine {
         DelayLine { micros, queue }
     }
 
+    /// Sets the delay of what is asked for from now on.
     pub fn set(&self, delay: Duration) {
         self.micros.store(delay.as_micros() as u64, Relaxed);
     }
 
+    /// Does something after the delay.
     pub fn run(&self, action: impl FnOnce() + Send + 'static) {
         match self.micros.load(Relaxed) {
             0 => action(),
