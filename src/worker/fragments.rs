@@ -12,6 +12,8 @@ use pgr_core::bounds;
 use pgr_core::changeset::encode::Taken;
 use pgr_core::changeset::fragment::{FRAGMENT_HEADER_BYTES, FragmentsOf, fragment_header};
 use pgr_core::limits::LOG_RESERVE_BYTES;
+use pgr_core::session::send_window::SendWindow;
+use pgr_core::shmem::clock;
 use pgr_core::shmem::imsg::message::ToCoordinator;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
@@ -25,8 +27,7 @@ struct SentFragments {
     incarnation: u32,
     /// Entries that were taken from the changeset and are not sent yet.
     rest: Option<Rest>,
-    /// Number of fragments that were sent and are not ordered yet.
-    unordered: u32,
+    window: SendWindow,
     /// Whether the group did not keep a fragment.
     lost: bool,
     /// Whether the changeset has its verdict, which ends the fragments.
@@ -81,7 +82,7 @@ pub fn put(taken: Taken<Vec<u8>>) {
             of: of(),
             incarnation,
             rest: None,
-            unordered: 0,
+            window: SendWindow::new(bounds::FRAGMENTS_AHEAD.get()),
             lost: false,
             judged: false,
         });
@@ -97,7 +98,7 @@ pub fn put(taken: Taken<Vec<u8>>) {
 /// Sends all waiting entries, as fast as the group orders them. Serves interrupts.
 pub fn send() -> Result<()> {
     while are_left() {
-        await_unordered(bounds::FRAGMENTS_AHEAD.get() as u32 - 1)?;
+        await_window(SendWindow::is_open)?;
         outgoing::room_wait().until(|| look().and_then(|()| send_next()))?;
     }
     look()
@@ -111,7 +112,7 @@ pub fn try_send() -> bool {
             && channel::slot().requests_up.room() > 1
             && with(|ahead| {
                 ahead.as_ref().is_some_and(|a| {
-                    !bounds::FRAGMENTS_AHEAD.is_reached_by(a.unordered as usize / 2)
+                    !bounds::FRAGMENTS_AHEAD.is_reached_by(a.window.unordered() / 2)
                 })
             })
     };
@@ -123,23 +124,24 @@ pub fn try_send() -> bool {
 /// other transactions would have to wait for that work at the commit. Serves interrupts.
 pub fn settle() -> Result<()> {
     send()?;
-    await_unordered(0)
+    await_window(|window| window.unordered() == 0)
 }
 
-/// Waits until at most `most` of the sent fragments are not ordered yet.
-fn await_unordered(most: u32) -> Result<()> {
-    let are_few = || with(|ahead| ahead.as_ref().is_none_or(|a| a.unordered <= most));
+/// Waits until enough of the sent fragments are ordered.
+fn await_window(is_enough: fn(&SendWindow) -> bool) -> Result<()> {
+    let are_few = || with(|ahead| ahead.as_ref().is_none_or(|a| is_enough(&a.window)));
+    let mut has_waited = false;
     Wait::on(sys::WAIT_EVENT_REPLICATION_FRAGMENTS)
-        .until(|| look().map(|()| are_few()))
+        .until(|| look_after(std::mem::replace(&mut has_waited, true)).map(|()| are_few()))
         .map(drop)
 }
 
 /// Counts the fragments that have been ordered.
-fn take_ordered() {
+fn take_ordered(has_waited: bool) {
     for (ticket, kept) in channel::take_ordered() {
         with(|ahead| {
             if let Some(ahead) = ahead.as_mut().filter(|a| a.of.ticket == ticket) {
-                ahead.unordered -= 1;
+                ahead.window.ordered(has_waited, clock::now());
                 ahead.lost |= !kept;
             }
         });
@@ -149,9 +151,14 @@ fn take_ordered() {
 /// Reads the coordinator's answers about fragments. Returns an error if the transaction can no
 /// longer commit.
 fn look() -> Result<()> {
+    look_after(false)
+}
+
+/// [`look`], perhaps right after the session has waited for those answers.
+fn look_after(has_waited: bool) -> Result<()> {
     // Discard the answers to waits that have ended.
     while channel::receive().is_some() {}
-    take_ordered();
+    take_ordered(has_waited);
     let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
     match with(|a| a.as_ref().map(|a| a.lost || a.incarnation != incarnation)) {
         None => Ok(()),
@@ -199,7 +206,7 @@ fn send_next() -> Result<bool> {
     outgoing::count_sent(bytes as u32);
     with(|ahead| {
         let Some(ahead) = ahead else { return };
-        ahead.unordered += 1;
+        ahead.window.sent(clock::now());
         ahead.rest = ahead.rest.take().and_then(|mut rest| {
             rest.sent += 1;
             (rest.sent < rest.taken.ends.len()).then_some(rest)

@@ -106,7 +106,9 @@ fn draws_the_lead(group: &TestGroup, writer: usize, time: Duration) -> bool {
 fn the_leader_follows_a_lone_writer() {
     let group = group_with("leader-writer", options(3), TABLE);
     assert!(draws_the_lead(&group, 2, TIMEOUT));
-    assert!(draws_the_lead(&group, 3, Duration::from_secs(40)));
+    for writer in [3, 1, 2] {
+        assert!(draws_the_lead(&group, writer, Duration::from_secs(40)));
+    }
     group.assert_identical();
 }
 

@@ -155,7 +155,7 @@ fn exact(output: &[String]) -> Vec<&str> {
 
 fn is_time_or_none(cell: &str) -> bool {
     let is_time = |(count, unit): (&str, &str)| {
-        count.parse::<u32>().is_ok() && ["s", "min", "h", "days"].contains(&unit)
+        count.parse::<f64>().is_ok() && ["ms", "s", "min", "h", "days"].contains(&unit)
     };
     ["-", "over a year"].contains(&cell) || cell.split_once(' ').is_some_and(is_time)
 }
@@ -163,11 +163,12 @@ fn is_time_or_none(cell: &str) -> bool {
 /// The words of a report, without what differs between runs: its figures and units, which member
 /// leads, and which of two has become member 2. So the order of the words does not count.
 fn outline(output: &[String]) -> Vec<String> {
-    // How long the log lasts has any unit, and none once the group has been idle for a minute.
+    // Each table ends with a time that only recent commits give: a member's delay, and how long
+    // its log lasts. It has any unit, or is none.
     let mut column = None;
     let lines = output.iter().map(|line| {
         let cut = column.filter(|_| line.starts_with(|c: char| c.is_ascii_digit()));
-        column = column.or(line.find("log lasts"));
+        column = line.find("log lasts").or(line.find("delay")).or(column);
         let (kept, lasts) = line.split_at(cut.unwrap_or(line.len()));
         assert!(lasts.is_empty() || is_time_or_none(lasts.trim()), "{line}");
         kept

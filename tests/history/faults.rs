@@ -95,8 +95,8 @@ impl<'a> Faults<'a> {
         self.go_on(MANY);
     }
 
-    /// So many times every trouble of a member's network, each time on another member. A distant one
-    /// stays so until it has lost its read lease. The trouble is over when all have theirs again.
+    /// So many times every trouble of a member's network, each time on another member. A distant
+    /// one stays so until it has lost its read lease. The trouble is over when all have theirs.
     pub fn troubles(&mut self, rounds: u32, links: &Links) {
         let troubles = [
             (Trouble::Far, "distance"),

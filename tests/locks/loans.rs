@@ -4,6 +4,7 @@ use super::{Group, LARGE, OTHER, TABLE, Who, row};
 use pgr_core::ids::Gid;
 use pgr_core::limits::{LISTED_KEYS_MAX, LOCKS_IN_SLICE};
 use pgr_core::locks::ahead::Ahead;
+use pgr_core::locks::ahead::Values;
 use pgr_core::locks::directory::Order;
 use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::key::{Lock, Mode, Space};
@@ -95,6 +96,52 @@ fn another_write_waits_three_round_trips_more_for_a_new_loan_and_one_for_an_old_
             group.is_granted(OTHER)
         });
         assert_eq!(hops, Some(2 + 6));
+    });
+}
+
+#[test]
+fn no_loan_adjoins_values_that_last_value_has_shown() {
+    Group::run("shown values", |group| {
+        let (space, after, fetches, is_sequence) = (SECOND_TABLE, Gid::ZERO, false, true);
+        group.turn(0, |manager| manager.confirmed(true));
+        // A new home drops what it has at the first request.
+        group.ask(
+            OTHER,
+            Question::Next {
+                space,
+                after,
+                fetches,
+            },
+        );
+        let (first, step, count) = (1, 1, 100);
+        let range = pgr_core::sequence::Range { first, step, count };
+        (group.members[0].0).with_table(|table| table.stocks.extend(space, after, range));
+        group.ask(OTHER, Question::Peek { space, last: 100 });
+        assert_eq!(group.asked[&OTHER].1, Some(Answer::Value { value: 1 }));
+        group.tell(BORROWER, Question::Borrow { space, is_sequence });
+        let mut borrows_with = |question| {
+            group.ask(BORROWER, question);
+            (group.members[BORROWER.0].0).with_table(|table| table.has_borrowed_value(space))
+        };
+        assert!(!borrows_with(Group::request(&[row(1)])));
+        assert!(borrows_with(Question::Next {
+            space,
+            after,
+            fetches
+        }));
+        // Of the draws before the loan, only the last may join it.
+        let joins = |first| {
+            let (sequence, since, count) = (space, Gid::ZERO, 1);
+            let unused = Values {
+                sequence,
+                first,
+                step,
+                count,
+                since,
+            };
+            (group.members[BORROWER.0].0).with_table(|table| table.put_back_borrowed(unused))
+        };
+        assert_eq!([1, 0].map(joins), [true, false]);
     });
 }
 

@@ -171,6 +171,8 @@ impl Server {
             }
             Effect::Log(Severity::Log, news) => {
                 if news.contains("gives its read lease back") {
+                    let mode = running.replica.locks().directory().mode();
+                    assert!(mode.earns_leases(), "{me} is late under old defaults");
                     ctx.check.locks.count("late");
                 }
                 ctx.trace(|| format!("{me}: {news}"));

@@ -107,7 +107,8 @@ impl Running {
         };
         let is_late = self.machine.now() >= cancel.since + TIMEOUT;
         if self.machine.cancels.is_open(cancel.ticket) {
-            return assert!(!is_late, "a cancel request stays open");
+            let is_over = self.machine.now() > cancel.since + TIMEOUT;
+            return assert!(!is_over, "a cancel request stays open");
         }
         let has_served = |peer: &MemberId| ctx.cancelled.contains(&(*peer, cancel.pid));
         assert!(

@@ -5,12 +5,13 @@
 
 use crate::delay_line::{DelayLine, hurry};
 use crate::rng::Rng;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::process::Command;
 use std::sync::{Arc, RwLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const DEVICE: &str = "links";
 const MEMBERS: u8 = 5;
@@ -19,6 +20,9 @@ const SOURCE: usize = 15;
 const DESTINATION: usize = 19;
 const FAR_ONE_WAY: Duration = Duration::from_millis(60);
 const LOST_PER_MILLE: u64 = 20;
+const THIN_TIME_OF_BYTE: Duration = Duration::from_nanos(800);
+/// A thin link drops packets that would have to wait for longer.
+const THIN_QUEUE: Duration = Duration::from_millis(100);
 const NARROW_BYTES: usize = 1400;
 
 /// What is wrong with a link.
@@ -28,6 +32,8 @@ pub enum Trouble {
     Far,
     /// It loses 2 % of its packets.
     Lossy,
+    /// It carries 10 Mbit/s in each direction.
+    Thin,
     /// It drops large packets, as with a wrong MTU.
     Narrow,
     /// It drops all.
@@ -54,6 +60,7 @@ impl Links {
         let (state, mut rng) = (Arc::clone(&links.0), Rng::new(1));
         std::thread::spawn(move || {
             hurry();
+            let mut thin = BTreeMap::new();
             let mut buffer = vec![0; 1 << 16];
             while let Ok(length) = (&*device).read(&mut buffer) {
                 let (from, to) = (buffer[SOURCE].into(), buffer[DESTINATION].into());
@@ -64,6 +71,17 @@ impl Links {
                 let pass = move || drop((&*device).write(&packet));
                 match trouble.map(|(trouble, _)| *trouble) {
                     Some(Trouble::Far) => line.run(pass),
+                    Some(Trouble::Thin) => {
+                        let new = || (DelayLine::new(), Instant::now());
+                        let (line, free) = thin.entry((from, to)).or_insert_with(new);
+                        let queued = free.saturating_duration_since(Instant::now());
+                        if queued < THIN_QUEUE {
+                            let delay = queued + THIN_TIME_OF_BYTE * length as u32;
+                            *free = Instant::now() + delay;
+                            line.set(delay);
+                            line.run(pass);
+                        }
+                    }
                     Some(Trouble::Lossy) if rng.per_mille(LOST_PER_MILLE) => {}
                     Some(Trouble::Narrow) if length > NARROW_BYTES => {}
                     Some(Trouble::Cut) => {}

@@ -57,6 +57,8 @@ pub struct Local {
 
 /// What the processes of a server share.
 pub struct Shared {
+    /// The real time of the last reading of the monotonic clock, and the earlier ones at that time.
+    readings: Cell<(u64, u64)>,
     /// Real time in µs, and what this clock makes of a thousand.
     time: Rc<Cell<u64>>,
     rate: u64,
@@ -85,6 +87,7 @@ impl Machine {
         Machine(Rc::new(Shared {
             time: Rc::clone(time),
             rate,
+            readings: Cell::default(),
             visible: Cell::default(),
             lock_state: SharedLockState::default(),
             reports: Reports::default(),
@@ -226,8 +229,16 @@ impl Server for Machine {
 }
 
 impl replica::Server for Machine {
+    /// Like a real clock, it moves between two readings.
     fn monotonic(&self) -> Duration {
-        self.now()
+        let (time, count) = self.readings.get();
+        let count = if time == self.time.get() {
+            count + 1
+        } else {
+            0
+        };
+        self.readings.set((self.time.get(), count));
+        self.now() + Duration::from_nanos(count.min(999))
     }
 
     fn reports(&self) -> &Reports {

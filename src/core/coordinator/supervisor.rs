@@ -104,6 +104,8 @@ pub struct Supervisor {
     was_stalled: bool,
     lags: bool,
     lease: LeaseWish,
+    /// Whether it had a read lease at the last tick, and the group's last revocation then.
+    lease_seen: (bool, u64),
     /// The last leader that was another member, and when it was that.
     predecessor: Option<(MemberId, Time)>,
     /// The part of [`Supervisor::surroundings`] that depends on health.
@@ -130,6 +132,7 @@ impl Supervisor {
             was_stalled: false,
             lags: false,
             lease: LeaseWish::Wanted,
+            lease_seen: (false, 0),
             predecessor: None,
             health: Surroundings::default(),
             members: Vec::new(),
@@ -309,7 +312,12 @@ impl Supervisor {
     /// Decides whether this member wants a read lease.
     fn choose_lease(&mut self, at: &Situation) -> Option<Duty> {
         let voters = Vec::from_iter(self.members.iter().filter(|m| m.voter).map(|m| m.id));
-        (self.monitor).measure(&voters, &|id| at.directory.has_lease(id), at.now);
+        let seen = (at.directory.has_lease(self.me), at.directory.revoked);
+        let (had_lease, revoked) = std::mem::replace(&mut self.lease_seen, seen);
+        if had_lease && !seen.0 && revoked != seen.1 {
+            self.monitor.lease_revoked(at.now);
+        }
+        self.monitor.measure(&voters, at.now);
         let wish = match at.wants_lease {
             None if self.monitor.is_late() && at.directory.mode().earns_leases() => LeaseWish::Late,
             Some(false) => LeaseWish::Off,
@@ -329,9 +337,12 @@ impl Supervisor {
     }
 
     fn report_leases(&self, at: &Situation, reports: &Reports) {
+        // Without a majority, its directory may be outdated.
+        let knows = matches!(at.stats.state, GroupState::Online | GroupState::Witness);
         let lacks = |m: &MemberRow| {
             Some(match self.vitals_of(m, at.now).filter(|_| !m.is_adrift) {
                 _ if !at.directory.is_on => NoLease::LocalLocks,
+                _ if !knows => NoLease::State,
                 _ if at.directory.has_lease(m.id) => return None,
                 None => NoLease::Away,
                 Some(vitals) if vitals.role == MemberRole::Witness => NoLease::Witness,
@@ -345,7 +356,8 @@ impl Supervisor {
             })
         };
         let row = |m: &MemberRow| self.monitor.lease_row(m.id, lacks(m), at.now);
-        (reports.leases).set(&Vec::from_iter(self.members.iter().map(row)));
+        let known = self.members.iter().filter(|m| knows || m.id == self.me);
+        reports.leases.set(&Vec::from_iter(known.map(row)));
     }
 
     fn exchange_vitals(&mut self, at: &Situation, reports: &Reports) -> Vec<Duty> {
@@ -467,7 +479,7 @@ impl Supervisor {
             vanished_leader: self.predecessor.filter(has_vanished).map(|(id, _)| id),
             unfit: those(&|vitals| vitals.state.yields()),
             declining: those(&|vitals| vitals.lease != LeaseWish::Wanted),
-            is_late: self.lease == LeaseWish::Late,
+            is_timed: self.lease != LeaseWish::Off && self.role == MemberRole::Voter,
             promises_early: at.directory.mode().earns_leases()
                 && self.monitor.promises_early(at.now),
             behind: all

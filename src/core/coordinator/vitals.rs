@@ -208,7 +208,10 @@ impl Monitor {
         voters: &[MemberId],
         now: Time,
     ) -> Option<Duration> {
-        let fit = Vec::from_iter(self.fit(voters, now).map(|(id, _)| id));
+        // Commits wait for no late member, and don't slow down for it either.
+        let fit = self.fit(voters, now);
+        let fit =
+            Vec::from_iter(fit.filter_map(|(id, v)| (v.lease != LeaseWish::Late).then_some(id)));
         let matters = |id| fit.contains(&id);
         self.pace
             .tick(bound, (self.own.ordered, commits), matters, now)
@@ -237,6 +240,7 @@ impl Monitor {
         self.fitness.judge(
             Form { committed, flush },
             self.history.lag(committed, now),
+            self.own.lease == LeaseWish::Late,
             &fit,
             now,
         )
@@ -335,7 +339,9 @@ impl Monitor {
             self.is_chosen = requested == self.me;
         }
         let ordered = self.own.ordered.max(frame.vitals.ordered);
-        (self.pace).heard(from, frame.vitals.committed, ordered, heard.lag, now);
+        // What is on its way there, or has been reported on the way back, waits for no helper.
+        let lag = heard.lag.saturating_sub(round_trip.unwrap_or_default());
+        (self.pace).heard(from, frame.vitals.committed, ordered, lag, now);
         self.heard.insert(from, heard);
     }
 

@@ -148,6 +148,8 @@ struct Borrowed {
     /// The sequence is the first field of `Values`, so using values keeps the order of the set.
     values: Values,
     last_set: Gid,
+    /// The first value that was lent.
+    first: i64,
 }
 
 /// What this member has borrowed and lent, as its sessions see it. It is a part of the lock table.
@@ -206,6 +208,7 @@ impl Loans {
             let borrowed = |values: &Values| Borrowed {
                 values: *values,
                 last_set: loan.last_set,
+                first: values.first,
             };
             self.tables.extend(&loan.tables);
             self.listed.extend(&loan.listed);
@@ -266,6 +269,14 @@ impl Loans {
     fn place_of(&self, sequence: Space) -> Option<usize> {
         let all = self.sequences.all();
         (all.binary_search_by_key(&sequence, |one| one.values.sequence)).ok()
+    }
+
+    /// Whether the borrowed values of a sequence begin before the first one that was lent.
+    pub fn reaches_back(&self, sequence: Space) -> bool {
+        self.place_of(sequence).is_some_and(|at| {
+            let Borrowed { values, first, .. } = self.sequences.items[at];
+            first.cmp(&values.first) == values.step.cmp(&0)
+        })
     }
 
     /// The borrowed values of a sequence, unless a setval may have made them void. `last_set` is

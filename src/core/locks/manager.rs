@@ -53,8 +53,8 @@ pub struct Surroundings {
     pub heir: Option<MemberId>,
     /// The members that want no read lease although they are fit. This may be one of them.
     pub declining: BTreeSet<MemberId>,
-    /// Whether it does so for being late. It then promises as if it had a lease.
-    pub is_late: bool,
+    /// Whether it promises even without a lease, because others time that.
+    pub is_timed: bool,
     /// Whether it promises what it has only delivered, even if that makes its readers wait.
     pub promises_early: bool,
     /// The members that have long delivered nothing, although there is more.

@@ -273,12 +273,9 @@ impl<S: Server> Replica<S> {
         }
     }
 
-    fn note_leader(&mut self, gcs: &impl Gcs, out: &mut Vec<Effect>) {
+    fn note_leader(&mut self, gcs: &impl Gcs, now: Duration, out: &mut Vec<Effect>) {
         let leadership = gcs.leadership();
-        if let Some(leader) = self
-            .supervisor
-            .led_by(leadership, self.server().monotonic())
-        {
+        if let Some(leader) = self.supervisor.led_by(leadership, now) {
             let news = format!("member {leader} is the leader, in term {}", leadership.term);
             out.push(Effect::Log(Severity::Log, news));
         }
@@ -289,7 +286,7 @@ impl<S: Server> Replica<S> {
     pub fn tick(&mut self, tick: Tick<'_>, gcs: &mut impl Gcs, out: &mut Vec<Effect>) {
         let (now, condition) = (self.server().monotonic(), tick.condition);
         out.push(Effect::Placement(self.placement(gcs)));
-        self.note_leader(gcs, out);
+        self.note_leader(gcs, now, out);
         let situation = Situation {
             now,
             stats: tick.stats,
@@ -412,7 +409,7 @@ impl<S: Server> Replica<S> {
         let since = *self.handing_over_since.get_or_insert(now);
         let successors = self.supervisor.successors(true, now);
         gcs.hand_over(&successors);
-        self.note_leader(gcs, out);
+        self.note_leader(gcs, now, out);
         let is_done = !gcs.leads() && gcs.leadership().leader.is_some();
         !is_done && !successors.is_empty() && now - since < HAND_OVER_TIME
     }

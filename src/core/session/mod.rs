@@ -7,4 +7,5 @@ pub mod oid_share;
 pub mod phase;
 pub mod retry_buffer;
 pub mod savepoints;
+pub mod send_window;
 pub mod wait_rule;

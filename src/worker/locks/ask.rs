@@ -1,7 +1,7 @@
 //! The messages between a session and the group's lock manager, which runs in the coordinator.
 
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, group_locks, shmem, sys};
+use crate::pg::{group_locks, shmem, sys};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{RequiredState, Wait};
 use crate::worker::errors::{busy, serialization, unavailable};
@@ -38,11 +38,12 @@ pub(super) fn answer(wanted: u64) -> Option<Answer> {
     })
 }
 
-/// Waits for the answer, unless the session `gives_up`. Serves no interrupts.
+/// Waits for the answer, unless the session `gives_up`. Serves no interrupts, so a session that
+/// is terminated goes on waiting, too. The coordinator ends when the server shuts down.
 pub fn ask_quietly(question: Question, wait: Wait, gives_up: impl Fn() -> bool) {
     let number = next_number();
     if channel::has_coordinator() && send(number, question) {
-        let is_over = || gives_up() || !channel::has_coordinator() || backend::is_terminated();
+        let is_over = || gives_up() || !channel::has_coordinator();
         wait.while_member(RequiredState::Granting)
             .until_quietly(|| answer(number).is_some() || is_over());
     }

@@ -3,7 +3,7 @@
 use super::session::{Transaction, takes_part, with};
 use super::{advisory, ask, unasked};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, group_locks, guc, news, shmem, sys, transaction, victim};
+use crate::pg::{backend, elog, group_locks, guc, news, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::worker::errors::{busy, locks_lost, serialization, unavailable};
@@ -118,6 +118,10 @@ impl Backend for Process {
                 });
                 advisory::forget();
             }
+            Note::GaveUp => elog::log(
+                sys::WARNING,
+                "the lock counts as taken because lock_timeout is over, although its holder may have ended",
+            ),
             Note::Trip => group_locks::set_counts_trips(true),
             Note::LoanUse => drop(shmem::sessions().counters.loan_uses.fetch_add(1, Relaxed)),
             Note::Ended => wait::notify(Topic::Transactions),

@@ -253,6 +253,12 @@ fn a_commit_that_stands_still_holds_up_only_those_who_need_its_end() {
         let ending = "SELECT pg_try_advisory_lock(1)::int4";
         assert_eq!(number(&mut impatient, ending), 0);
         fails(&mut impatient, "BEGIN; LOCK read NOWAIT", "55P03");
+        let log = group.servers[2].log_tail(50);
+        assert_eq!(
+            log.matches("because lock_timeout is over").count(),
+            2,
+            "{log}"
+        );
         let found = outcome_beside(&group, 3, PAST_READER.0, || {
             run(&mut bounded(1), "TABLE read");
             drop(held);
@@ -311,6 +317,29 @@ fn a_rollback_shows_nowhere_before_its_notice_and_holds_up_no_shutdown() {
     stopped.expect("a shutdown");
     assert_eq!(locked, Some(Some(2)));
     group.start(2);
+    group.allow_lost_locks();
+}
+
+#[test]
+fn a_session_that_is_terminated_in_its_rollback_still_gives_notice() {
+    let group = group("endings-notice-terminated");
+    let mut rival = session(&group, 2, "BEGIN; SELECT FROM t WHERE id = 2 FOR UPDATE");
+    let pid = number(&mut rival, "pg_backend_pid()");
+    assert_eq!(outcome_beside(&group, 3, SKIPPED[0].0, || ()), "");
+    let (mut watcher, home) = (watcher(&group, 2), &group.servers[0]);
+    home.signal_all(Signal::SIGSTOP).expect("stop");
+    let rollback = std::thread::spawn(move || rival.batch_execute("ROLLBACK"));
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationLockRelease'";
+    let is_due = || (rollback.is_finished() || number(&mut watcher, waits) > 0).then_some(());
+    wait_for(TIMEOUT, is_due).expect(waits);
+    let terminate = format!("pg_terminate_backend({pid}, 200)::int4");
+    let has_ended = number(&mut watcher, &terminate) == 1;
+    // On a slow machine, the others may have expelled the home by now.
+    let was_expelled = group.servers[1]
+        .log_tail(50)
+        .contains("member 1 has lost its locks");
+    home.signal_all(Signal::SIGCONT).expect("go on");
+    assert!(!has_ended || was_expelled);
     group.allow_lost_locks();
 }
 

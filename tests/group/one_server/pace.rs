@@ -6,7 +6,7 @@ use crate::health::Health;
 use crate::pgr_command::{contains, pgr};
 use local_group::server::wait_for;
 use support::links::{Links, Trouble};
-use support::{TIMEOUT, TestGroup};
+use support::{TIMEOUT, TestGroup, await_state};
 
 const LEADER: &str = "SELECT max(member_id) FROM pg_stat_replication_health WHERE is_leader";
 const LEASES: &str = "SELECT string_agg(coalesce(reason, 'yes'), ' ' ORDER BY member_id)
@@ -222,6 +222,8 @@ fn goes_on_without(name: &str, bad: usize, trouble: Trouble, ways: fn(usize, usi
         "SELECT count(*) FROM pg_stat_replication_leases WHERE member_id = {bad} AND NOT has_lease"
     );
     await_any(&mut watcher(&group, 2), &is_away);
+    await_state(&group.servers[bad - 1], "no_quorum");
+    await_any(&mut watcher(&group, bad), &is_away);
     links.heal();
     group.await_online(bad);
     group.assert_identical();
@@ -282,6 +284,22 @@ fn two_followers_with_a_narrow_way_between_them_keep_their_locks() {
     wait_for(TIMEOUT, has_noticed).expect("the connection ends");
     group.execute(2, "ALTER TABLE t ADD name text");
     holders.iter_mut().for_each(|holder| run(holder, "COMMIT"));
+    links.heal();
+    group.assert_identical();
+}
+
+#[test]
+fn a_large_transaction_on_thin_links_costs_nobody_its_locks() {
+    let Some(links) = Links::lay() else { return };
+    let group = three("pace-thin", NOTE);
+    group.keep_locks_on(1);
+    let mut client = session(&group, 2, "SELECT pg_advisory_lock(1)");
+    links.trouble_ways(Trouble::Thin, |_, _| true);
+    run(
+        &mut client,
+        "INSERT INTO note SELECT encode(sha512(g::text::bytea), 'base64') FROM generate_series(1, 70000) g",
+    );
+    assert_eq!(number(&mut client, "pg_advisory_unlock(1)::int4"), 1);
     links.heal();
     group.assert_identical();
 }

@@ -34,12 +34,21 @@ pub(super) struct Fitness {
 }
 
 impl Fitness {
-    /// Counts a tick. Returns whether the member lags.
-    pub fn judge(&mut self, own: Form, lag: Duration, fit: &[Form], now: Time) -> bool {
+    /// Counts a tick. Returns whether the member lags. Nobody slows down for one that `is_late`, so
+    /// it lags if it is that far behind, even while it moves.
+    pub fn judge(
+        &mut self,
+        own: Form,
+        lag: Duration,
+        is_late: bool,
+        fit: &[Form],
+        now: Time,
+    ) -> bool {
         if own.committed != self.progress.0 {
             self.progress = (own.committed, now);
         }
-        let stands_still = lag.min(now - self.progress.1) >= STANDSTILL
+        let stands_still = lag >= STANDSTILL
+            && (is_late || now - self.progress.1 >= STANDSTILL)
             && fit.iter().any(|other| other.committed > own.committed);
         let best = fit.iter().filter_map(|other| other.flush).min();
         let is_slow = own
@@ -79,7 +88,7 @@ mod tests {
         let mut fitness = Fitness::default();
         let ticks = Vec::from_iter((0..100).filter(|tick| {
             let (own, lag, other) = at(*tick);
-            fitness.judge(own, TICK * lag, &[other], TICK * *tick)
+            fitness.judge(own, TICK * lag, false, &[other], TICK * *tick)
         }));
         ticks.first().copied().zip(ticks.last().copied())
     }
@@ -91,6 +100,12 @@ mod tests {
             lags(|t| (form(shown(t), 1), t - shown(t), form(t, 1))),
             Some((20, 50))
         );
+    }
+
+    #[test]
+    fn a_late_member_lags_when_it_is_far_behind() {
+        let lags = |lag| Fitness::default().judge(form(5, 1), lag, true, &[form(9, 1)], TICK);
+        assert_eq!([STANDSTILL / 2, STANDSTILL].map(lags), [false, true]);
     }
 
     #[test]

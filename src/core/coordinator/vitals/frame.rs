@@ -22,7 +22,7 @@ pub enum LeaseWish {
     /// It does.
     #[default]
     Wanted,
-    /// Its promises keep coming late. It goes on sending them, to show when they no longer do.
+    /// Its promises keep coming late. It goes on giving them, to show when they no longer do.
     Late,
     /// `replication_read_lease` is off.
     Off,
@@ -85,6 +85,12 @@ impl Vitals {
     /// Whether the member can do all that a leader does.
     pub(super) fn is_fit(&self) -> bool {
         self.state == GroupState::Online && self.role == MemberRole::Voter
+    }
+
+    /// Whether it gives promises even without a read lease, so that these can be timed.
+    #[must_use]
+    pub fn promises(&self) -> bool {
+        self.is_fit() && self.lease != LeaseWish::Off
     }
 
     pub(super) fn position(&self) -> Position {

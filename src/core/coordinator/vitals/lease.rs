@@ -56,6 +56,9 @@ const SUSPICION: f64 = 0.5;
 /// A suspect promises without waiting for its helpers, for so long. That may be all that it takes.
 const EARLY_TIME: Duration = Duration::from_secs(60);
 const SUSPICION_PERIODS: (usize, usize) = (2, 3);
+/// A member is also late if others have revoked its lease so often in this time.
+const REVOCATIONS: usize = 3;
+const REVOCATION_TIME: Duration = Duration::from_secs(30);
 /// A member must be quick for so long. That doubles if it loses the lease again within `RELAPSE`.
 const PROBATION: Duration = Duration::from_secs(10);
 const PROBATION_MAX: Duration = Duration::from_secs(320);
@@ -89,6 +92,7 @@ pub(super) struct Lease {
     /// Those with commits, each with its end. The newest is first.
     periods: VecDeque<(Time, Period)>,
     early_until: Time,
+    revocations: Vec<Time>,
     /// When the member has last lost or got its lease, if it ever has.
     changed: Option<Time>,
     probation: Duration,
@@ -102,6 +106,7 @@ impl Lease {
             current: Period::new(),
             periods: VecDeque::new(),
             early_until: Time::ZERO,
+            revocations: Vec::new(),
             changed: None,
             probation: PROBATION,
             is_late: false,
@@ -118,6 +123,11 @@ impl Lease {
             };
             *sum = sum.plus(tally);
         }
+    }
+
+    /// Counts that others have taken the lease away.
+    pub fn revoked(&mut self, now: Time) {
+        self.revocations.push(now);
     }
 
     /// Whether promises should not wait for this member's helpers.
@@ -192,7 +202,9 @@ impl Lease {
     /// Ends a period. `voters` has all of them. `is_close` says that this member's round trips and
     /// flushes are about as quick as those of a majority.
     pub fn end_period(&mut self, voters: &[MemberId], is_close: bool, now: Time) {
-        let has_news = self.current.contains_key(&self.me);
+        (self.revocations).retain(|at| now - *at < REVOCATION_TIME && !self.is_late);
+        let is_unreliable = self.revocations.len() >= REVOCATIONS;
+        let has_news = self.current.contains_key(&self.me) || is_unreliable;
         if !self.current.is_empty() {
             (self.periods).push_front((now, std::mem::take(&mut self.current)));
             self.periods.truncate(PROBATION_MAX.as_secs() as usize);
@@ -208,7 +220,7 @@ impl Lease {
         } else if has_news {
             let any = |is_there: &dyn Fn(&Symptom) -> bool| SYMPTOMS.iter().any(is_there);
             let is_suspect = any(&|s| self.persists(s, SUSPICION, SUSPICION_PERIODS, voters));
-            self.is_late = any(&|s| self.persists(s, 1.0, s.periods, voters));
+            self.is_late = is_unreliable || any(&|s| self.persists(s, 1.0, s.periods, voters));
             if is_suspect {
                 self.early_until = now + EARLY_TIME;
             }
@@ -282,6 +294,19 @@ mod tests {
             assert_eq!(changes(3, me, true, &followers_pause), []);
             assert_eq!(changes(3, me, true, &hiccup), []);
         }
+    }
+
+    #[test]
+    fn a_lease_that_is_revoked_again_and_again_is_given_back() {
+        let is_late_after = |seconds: [u64; 3]| {
+            let mut lease = Lease::new(MemberId(1));
+            for now in seconds.map(Duration::from_secs) {
+                lease.revoked(now);
+                lease.end_period(&[1, 2, 3].map(MemberId), true, now);
+            }
+            lease.is_late
+        };
+        assert!(is_late_after([1, 3, 5]) && !is_late_after([1, 3, 50]));
     }
 
     #[test]

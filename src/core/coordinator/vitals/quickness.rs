@@ -69,14 +69,9 @@ impl Monitor {
         })
     }
 
-    /// Sums up what was measured. `voters` has all of them, and `has_lease` tells those with a
-    /// read lease. To be called before each [`Monitor::tick`].
-    pub fn measure(
-        &mut self,
-        voters: &[MemberId],
-        has_lease: &dyn Fn(MemberId) -> bool,
-        now: Time,
-    ) {
+    /// Sums up what was measured. `voters` has all of them. To be called before each
+    /// [`Monitor::tick`].
+    pub fn measure(&mut self, voters: &[MemberId], now: Time) {
         let mut timed = Voters {
             majority: voters.len() / 2 + 1,
             ..Voters::default()
@@ -84,7 +79,7 @@ impl Monitor {
         for &id in voters {
             match self.recent(id, now) {
                 _ if id == self.me => timed.assumed.push(Duration::ZERO),
-                Some(heard) if has_lease(id) || heard.frame.vitals.lease == LeaseWish::Late => {
+                Some(heard) if heard.frame.vitals.promises() => {
                     timed.promising.push(id);
                 }
                 heard => timed
@@ -157,6 +152,11 @@ impl Monitor {
     #[must_use]
     pub fn is_late(&self) -> bool {
         self.lease.is_late
+    }
+
+    /// Counts that others have taken this member's read lease away.
+    pub fn lease_revoked(&mut self, now: Time) {
+        self.lease.revoked(now);
     }
 
     /// Whether its promises should not wait for its helpers.

@@ -139,7 +139,7 @@ fn after_writes(
         let mut said = Frame::decode(frame(second, None)).expect("a frame");
         said.echo = Some(now - ms(2));
         monitor.frame(TWO, said.encode(), now);
-        monitor.measure(&[ONE, TWO], &|_| true, now);
+        monitor.measure(&[ONE, TWO], now);
         monitor.tick(online(1), &[], now);
     }
     monitor.successors(&[TWO], false, ms(seconds.end * 1000))
@@ -162,12 +162,13 @@ fn the_lead_goes_to_the_writers_unless_a_priority_or_a_choice_keeps_it() {
 
 #[test]
 fn a_member_that_is_heard_and_delivers_nothing_is_adrift() {
+    type DeliveredAt = fn(u64) -> u64;
     let at = |delivered| Vitals {
         delivered: Some(delivered),
         ..online(0)
     };
     // It stands behind, it is behind and moves, and it has all there is.
-    let cases: [(fn(u64) -> u64, bool); 3] = [(|_| 5, true), (|tick| tick, false), (|_| 99, false)];
+    let cases: [(DeliveredAt, bool); 3] = [(|_| 5, true), (|tick| tick, false), (|_| 99, false)];
     for (delivered, is_adrift) in cases {
         let mut monitor = Monitor::new(ONE);
         for tick in 0..40 {
@@ -178,6 +179,41 @@ fn a_member_that_is_heard_and_delivers_nothing_is_adrift() {
         assert!(monitor.is_adrift(TWO, ms(4000) + VALIDITY), "it is silent");
         assert!(!monitor.is_adrift(THREE, ms(4000)), "it tells no vitals");
     }
+}
+
+#[test]
+fn commits_slow_down_neither_for_distance_nor_for_a_late_member() {
+    // Its reports are so many ticks old, of which the round trip explains some.
+    let slows_down = |age: u64, round_trip: u64, lease| {
+        let mut monitor = Monitor::new(ONE);
+        (10..60).any(|tick| {
+            let (now, ordered) = (ms(tick * 100), Gid(tick * 3));
+            monitor.tick(
+                Vitals {
+                    ordered,
+                    ..online(0)
+                },
+                &[],
+                now,
+            );
+            let committed = Gid((tick - age) * 3);
+            let theirs = Vitals {
+                committed,
+                lease,
+                delivered: Some(1),
+                ..online(0)
+            };
+            let mut said = Frame::decode(frame(theirs, None)).expect("a frame");
+            said.echo = Some(now - ms(round_trip * 100));
+            monitor.frame(TWO, said.encode(), now);
+            monitor
+                .pace(Some(ms(1000)), ordered.0, &[TWO], now)
+                .is_some()
+        })
+    };
+    assert!(slows_down(5, 0, LeaseWish::Wanted));
+    assert!(!slows_down(5, 4, LeaseWish::Wanted));
+    assert!(!slows_down(5, 0, LeaseWish::Late));
 }
 
 #[test]

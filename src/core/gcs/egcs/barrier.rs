@@ -8,6 +8,7 @@
 
 use super::node::{Node, RETRY_TICKS};
 use crate::gcs::Event;
+use crate::limits::ELECTION_TICKS;
 use raft::eraftpb::{Message, MessageType};
 
 /// Length of the context of a question, which Raft passes on: this incarnation, the number of the
@@ -19,6 +20,10 @@ const TERM_AT: usize = 14;
 /// Most voters of a group in which any two are a majority.
 const VOTERS_MAX: usize = 3;
 
+/// A member whose question has had no answer for so many ticks is not heard by the leader, even if
+/// it gets heartbeats.
+const UNHEARD_TICKS: usize = 2 * ELECTION_TICKS;
+
 /// The latest barrier of this member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Barrier {
@@ -27,6 +32,8 @@ pub(super) struct Barrier {
     asked: Option<(u64, usize)>,
     /// The barrier is reached when this index is delivered.
     index: Option<u64>,
+    /// Ticks in which it has heard a leader, and got no answer.
+    unanswered: usize,
 }
 
 impl Barrier {
@@ -35,6 +42,7 @@ impl Barrier {
             number,
             asked: None,
             index: None,
+            unanswered: 0,
         }
     }
 }
@@ -66,6 +74,18 @@ impl Node {
             ..barrier
         });
         self.raft.read_index(context);
+    }
+
+    pub(super) fn tick_barrier(&mut self) {
+        let hears_leader = self.is_primary() && !self.is_leader();
+        if let Some(barrier) = &mut self.barrier {
+            barrier.unanswered += usize::from(hears_leader);
+        }
+    }
+
+    /// Whether this member's questions don't reach the leader.
+    pub(super) fn is_unheard(&self) -> bool {
+        (self.barrier).is_some_and(|b| b.index.is_none() && b.unanswered >= UNHEARD_TICKS)
     }
 
     /// Drops the answer, which belongs to an earlier term.

@@ -361,8 +361,9 @@ impl Node {
         (id != 0 && id != self.config.me.0).then_some(MemberId(id))
     }
 
-    /// The value of [`Event::Primary`]. A leader is primary once an entry of its own term is
-    /// committed. It steps down after an election timeout without hearing from a majority.
+    /// The value of [`Event::Primary`], unless this member is not heard. A leader is primary once
+    /// an entry of its own term is committed. It steps down after an election timeout without
+    /// hearing from a majority.
     pub(super) fn is_primary(&self) -> bool {
         match self.raft.raft.state {
             _ if self.life != Life::Running => false,
@@ -524,7 +525,7 @@ impl Gcs for Node {
         if self.life == Life::Running {
             self.pump();
         }
-        let primary = self.is_primary();
+        let primary = self.is_primary() && !self.is_unheard();
         if primary != self.primary {
             self.primary = primary;
             self.emit(Event::Primary(primary));

@@ -36,6 +36,7 @@ impl Node {
             (peer.told, peer.is_unreachable) = (false, false);
         }
         self.tell_gone();
+        self.tick_barrier();
         if self.may_campaign() {
             self.draw_timeout();
             let hurries = has_vanished || self.has_failed_campaign();

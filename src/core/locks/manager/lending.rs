@@ -300,7 +300,7 @@ impl<S: Server> Manager<S> {
             return;
         };
         let values = self.server.with_table(|table| {
-            // The borrower would add unused values that come right before its own.
+            // The borrower may add the unused values of the last draw to its own.
             if table.stocks.is_last_shown(space) {
                 return None;
             }

@@ -179,7 +179,8 @@ impl<S: Server> Manager<S> {
     /// Handles a commit whose session waits for the promises.
     pub(super) fn awaited(&mut self, gid: Gid, origin: MemberId, slot: u32) {
         if origin != self.me {
-            if (self.own_fencing_token()).is_some_and(|own| own.lease != 0 || self.around.is_late) {
+            if (self.own_fencing_token()).is_some_and(|own| own.lease != 0 || self.around.is_timed)
+            {
                 self.promises
                     .peers
                     .entry(origin)

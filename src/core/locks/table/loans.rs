@@ -39,6 +39,11 @@ impl Table<'_> {
     /// Adds unused values to the borrowed ones, if they come right before those. Returns whether it
     /// has done so.
     pub fn put_back_borrowed(&mut self, unused: Values) -> bool {
+        // The home has made sure that `last_value` has not shown its last draw before the loan. It
+        // may have shown earlier ones.
+        if self.head.loans.reaches_back(unused.sequence) {
+            return false;
+        }
         let follows = |next: &&mut Values| {
             (next.since, next.step, next.first)
                 == (unused.since, unused.step, unused.nth(unused.count))

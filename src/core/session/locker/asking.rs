@@ -1,7 +1,7 @@
 //! Questions for locks, and the waits for their answers.
 
 use super::Locker;
-use super::backend::{Awaited, Backend, Failure, Result};
+use super::backend::{Awaited, Backend, Failure, Note, Result};
 use crate::ids::Gid;
 use crate::locks::job::Job;
 use crate::locks::key::{Lock, Mode, Space};
@@ -175,6 +175,7 @@ impl<B: Backend> Locker<B> {
                 None if !self.0.is_granting() => return Ok(Outcome::Closed),
                 None if left().is_zero() && wait_policy(question) == Some(WaitPolicy::Try {}) => {
                     self.give_up();
+                    self.0.note(Note::GaveUp);
                     return Ok(Outcome::Busy);
                 }
                 None if left().is_zero() => return Err(self.0.error(Failure::Timeout)),

@@ -68,6 +68,8 @@ pub enum Note {
     Waived,
     /// It has counted a round trip, so it must be told when the client's request is done.
     Trip,
+    /// It takes a lock for busy because `lock_timeout` is over, although the holder may have ended.
+    GaveUp,
     /// It has used a loan.
     LoanUse,
     /// Its transaction has released all locks.

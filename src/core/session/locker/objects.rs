@@ -121,7 +121,10 @@ impl<B: Backend> Locker<B> {
             self.flush().await;
             match outcome {
                 Outcome::Busy => return Ok(false),
-                Outcome::Again if end.is_some_and(|end| self.0.now() >= end) => return Ok(false),
+                Outcome::Again if end.is_some_and(|end| self.0.now() >= end) => {
+                    self.0.note(Note::GaveUp);
+                    return Ok(false);
+                }
                 Outcome::Closed => return Err(self.0.error(Failure::Unavailable)),
                 Outcome::Lost if had_locks && self.0.lock_state().has_lost(fencing_token) => {
                     return Err(self.0.error(Failure::LocksLost));

@@ -2,7 +2,7 @@
 //! (`src/core/locks/manager/refusals.rs`). This is the side of the session that asks.
 
 use super::Locker;
-use super::backend::{Awaited, Backend, Result};
+use super::backend::{Awaited, Backend, Note, Result};
 use super::state::Refusal;
 use crate::limits::NOWAIT_TIMEOUT_MIN;
 use crate::locks::key::Lock;
@@ -65,7 +65,10 @@ impl<B: Backend> Locker<B> {
         let have_ended = || !all.iter().any(|(of, before)| of.is_still_ending(*before));
         if !have_ended() {
             let look = || Ok(have_ended().then_some(()));
-            self.0.wait(Awaited::Ending, self.patience(), look).await?;
+            let ended = self.0.wait(Awaited::Ending, self.patience(), look).await?;
+            if ended.is_none() && self.0.is_granting() {
+                self.0.note(Note::GaveUp);
+            }
         }
         Ok(())
     }
