@@ -69,7 +69,19 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
             worker::ended();
             exports::end();
             membership::leave_group();
+            if event == sys::XACT_EVENT_ABORT {
+                before_files_are_removed();
+            }
         });
+    }
+}
+
+/// An abort removes the init fork of a new unlogged relation at once, and its main fork only at the
+/// next checkpoint. Recovery without the abort record would make the init fork anew, and then fail
+/// to copy it, because the main fork exists. So a member would not start after a crash.
+fn before_files_are_removed() {
+    if let Err(error) = transaction::flush_abort() {
+        tracing::warn!("could not flush the abort of a transaction: {error}");
     }
 }
 
@@ -99,6 +111,7 @@ extern "C" fn on_subxact(
             large::subtransaction_aborted();
             // Its locks no longer tell that it has read anything.
             snapshots::set_fixed(true);
+            before_files_are_removed();
         }
         _ => {}
     });

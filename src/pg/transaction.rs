@@ -207,3 +207,9 @@ pub fn end_xids() -> Result<()> {
     // SAFETY: as above.
     guard::call0(|e| unsafe { sys::pgr_shim_end_xids(e) })
 }
+
+/// Flushes the abort record of the current (sub)transaction, if its abort is about to remove files.
+pub fn flush_abort() -> Result<()> {
+    // SAFETY: reads the state of this process.
+    guard::call0(|e| unsafe { sys::pgr_shim_flush_abort(e) })
+}

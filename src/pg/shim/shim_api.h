@@ -610,6 +610,7 @@ extern int	pgr_shim_process_slots(void);
 extern void pgr_shim_state_lock(void);
 extern void pgr_shim_state_unlock(void);
 extern int	pgr_shim_wal_flush(XLogRecPtr upto, ErrorData **edata);
+extern int	pgr_shim_flush_abort(ErrorData **edata);
 extern int	pgr_shim_collation_version(char provider, const char *locale, const char **out,
 									   ErrorData **edata);
 extern XLogRecPtr pgr_shim_wal_flushed(void);

@@ -15,6 +15,7 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_namespace.h"
+#include "catalog/storage.h"
 #include "commands/async.h"
 #include "commands/dbcommands.h"
 #include "executor/spi.h"
@@ -83,6 +84,24 @@ int
 pgr_shim_wal_flush(XLogRecPtr upto, ErrorData **edata)
 {
 	PGR_GUARD(edata, XLogFlush(upto));
+}
+
+static void
+flush_abort(void)
+{
+	RelFileLocator *files;
+
+	if (smgrGetPendingDeletes(false, &files) == 0)
+		return;
+	pfree(files);
+	XLogFlush(GetXLogInsertEndRecPtr());
+}
+
+/* Flushes WAL if the current (sub)transaction's abort removes files. */
+int
+pgr_shim_flush_abort(ErrorData **edata)
+{
+	PGR_GUARD(edata, flush_abort());
 }
 
 /* *out is NULL if this build doesn't know a version. */

@@ -155,3 +155,23 @@ fn a_row_that_comes_after_the_check_fails_the_change() {
     assert_eq!(values(&group, COUNT), ["0", "1"]);
     assert_sound(&group);
 }
+
+#[test]
+fn a_member_starts_after_a_crash_that_follows_the_rollback_of_an_unlogged_table() {
+    let group = group("undone", 1, "CREATE TABLE t (id int4 PRIMARY KEY)");
+    group.restart_with(1, "wal_writer_delay = 10s\nbgwriter_delay = 10s");
+    for (begin, end) in [
+        ("BEGIN", "ROLLBACK"),
+        ("BEGIN; SAVEPOINT s", "ROLLBACK TO s"),
+    ] {
+        let mut client = group.client(1);
+        // The switch flushes the record that makes the init fork.
+        let create = format!("{begin}; CREATE UNLOGGED TABLE u (id int4); SELECT pg_switch_wal()");
+        client.batch_execute(&create).expect("a table");
+        client.batch_execute(end).expect("a rollback");
+        group.servers[0].stop(StopMode::Immediate).expect("stop");
+        group.start(1);
+        let left = "SELECT count(*) FROM pg_class WHERE relname = 'u'";
+        assert_eq!(values(&group, left), ["0"]);
+    }
+}
