@@ -38,7 +38,7 @@ fn a_dump_restores_also_if_an_earlier_release_made_the_views() {
         group.start(server.number);
     }
     for server in &group.servers {
-        group.await_value(server, &format!("SELECT count(*) {of_views}"), 14);
+        group.await_value(server, &format!("SELECT count(*) {of_views}"), 15);
     }
     assert_restores(&group, 2, "second");
     group.assert_identical();
