@@ -414,3 +414,18 @@ fn a_subscriber_gets_a_failover_slot() {
     group.execute(2, "INSERT INTO t VALUES (2)");
     await_answer(&subscriber.0, "postgres", "SELECT count(*) = 2 FROM t");
 }
+
+#[test]
+fn the_query_for_leases_names_the_member_without_one_and_the_reason() {
+    let group = group("manual-leases", 3, "CREATE TABLE t (id int8 PRIMARY KEY)");
+    group.execute(3, "ALTER SYSTEM SET replication_read_lease = off");
+    group.execute(3, "SELECT pg_reload_conf()");
+    let query = recipe("unequal: Find the member that slows the group");
+    let rows = || psql(&group.servers[1], "app", &query);
+    let is_shown = || {
+        let rows = rows();
+        let without_delay = rows.lines().filter_map(|row| Some(row.rsplit_once('|')?.0));
+        (without_delay.eq(["1|t|", "2|t|", "3|f|setting"])).then_some(())
+    };
+    assert!(wait_for(TIMEOUT, is_shown).is_some(), "{}", rows());
+}
