@@ -55,7 +55,7 @@ struct Group {
 }
 
 impl Group {
-    fn run(name: &str, test: fn(&mut Group)) {
+    fn run(name: &str, test: impl FnOnce(&mut Group)) {
         let mut group = Group {
             directory: Directory::switched_on(),
             ..Group::default()

@@ -59,3 +59,41 @@ fn a_waiter_that_has_given_up_is_no_reason_to_refuse() {
         assert!(group.is_granted(asker));
     });
 }
+
+#[test]
+fn a_try_does_not_wait_for_a_writer_that_the_same_frame_lets_in() {
+    for release_first in [false, true] {
+        Group::run("tried", |group| {
+            let table = |mode| Lock::new(Space::OBJECTS, object(1259, 20), mode);
+            let (lock, wait_policy) = (table(Mode::Share).as_remote_lock(), WaitPolicy::Wait {});
+            assert!(group.ask(LARGE, Question::RemoteLock { lock, wait_policy }));
+            let write = Question::Pass {
+                lock: table(Mode::RowExclusive).as_remote_lock(),
+                wait_policy,
+            };
+            assert!(!group.ask(OTHER, write));
+            group.members[1].0.with_table(|table| {
+                table.release(0, lock, Gid::ZERO);
+                table.set_asking(0, 2);
+                table.set_asking(1, 1);
+            });
+            let wait_policy = WaitPolicy::Try {};
+            let mut questions = [
+                (1, 1, Question::RemoteLock { lock, wait_policy }),
+                (0, 2, Question::Flush {}),
+            ];
+            questions.rotate_left(release_first.into());
+            group.turn(1, |manager| {
+                for (slot, number, question) in questions {
+                    manager.question(Ticket { slot, number }, question);
+                }
+            });
+            group.deliver();
+            let answer = group.asked.get(&(1, 1)).and_then(|(_, answer)| *answer);
+            match group.is_granted(OTHER) {
+                true => assert_eq!(answer, Some(Answer::Busy {})),
+                false => assert!(matches!(answer, Some(Answer::Granted { .. }))),
+            }
+        });
+    }
+}

@@ -35,6 +35,8 @@ enum State {
 struct Entry {
     wait: LockWait,
     state: State,
+    /// It waits for no session. A weak lock ahead of it in the queue may still get in its way.
+    is_tried: bool,
 }
 
 /// The raised remote strong locks before some place in the queue, each with the slots that it waits
@@ -146,8 +148,12 @@ impl RemoteLocks {
             server.lock_state().raise_remote_lock(lock);
             State::Raised(server.now())
         };
-        let entry = Entry { wait, state };
-        if wait_policy == (WaitPolicy::Try {}) && self.is_held(server, owner, lock) {
+        let entry = Entry {
+            wait,
+            state,
+            is_tried: wait_policy == (WaitPolicy::Try {}),
+        };
+        if entry.is_tried && self.is_held(server, owner, lock) {
             server.lock_state().lower_remote_lock(lock, Gid::ZERO);
             return out.push(answer(&entry, Answer::Busy {}));
         }
@@ -188,8 +194,9 @@ impl RemoteLocks {
         let entry = Entry {
             wait,
             state: State::Kept,
+            is_tried: wait_policy == (WaitPolicy::Try {}),
         };
-        if wait_policy == (WaitPolicy::Try {}) && !self.rivals(server, wait, false).is_empty() {
+        if entry.is_tried && !self.rivals(server, wait, false).is_empty() {
             return out.push(answer(&entry, Answer::Busy {}));
         }
         self.entries.push(entry);
@@ -344,6 +351,16 @@ impl RemoteLocks {
                         && !has_resigned(server) =>
                 {
                     last_gid
+                }
+                // Its owner may have prefetched locks, with which it must not wait.
+                State::Raised(_) if entry.is_tried && !has_resigned(server) => {
+                    server.lock_state().lower_remote_lock(lock, Gid::ZERO);
+                    out.push(answer(entry, Answer::Busy {}));
+                    return false;
+                }
+                State::Kept if entry.is_tried => {
+                    out.push(answer(entry, Answer::Busy {}));
+                    return false;
                 }
                 _ => {
                     entry.line_up(server, &mut ahead);
