@@ -58,7 +58,7 @@ enum Kind {
         plan: Plan,
         /// Found when the first lock or value is needed.
         nodes: Option<Vec<NodeGuess>>,
-        /// The calls of hooks that have passed without nodes, for [`is_one_borrowed_row`].
+        /// The calls of hooks that have passed without nodes, for [`is_one_near_row`].
         passed: u8,
     },
     Copy {
@@ -156,9 +156,9 @@ pub fn subtransaction_aborted(ended: u32) {
 }
 
 /// Whether a guess would only cost time, as for each statement of a batch or a loop.
-fn is_one_borrowed_row(plan: Plan) -> bool {
-    let is_borrowed = |table| LOCKER.has_loan(Space(table, membership::number()));
-    plan.table_of_one_row().is_some_and(is_borrowed)
+fn is_one_near_row(plan: Plan) -> bool {
+    let is_near = |table| LOCKER.count_one_row(Space(table, membership::number()));
+    plan.table_of_one_row().is_some_and(is_near)
 }
 
 fn is_guessed(node: &Node) -> bool {
@@ -187,7 +187,7 @@ fn with_nodes<T: Default>(body: impl FnOnce(&mut [NodeGuess]) -> Result<T>) -> R
     };
     let nodes = match nodes {
         Some(nodes) => nodes,
-        None if *passed < HOOKS_OF_ONE_ROW && (*passed > 0 || is_one_borrowed_row(*plan)) => {
+        None if *passed < HOOKS_OF_ONE_ROW && (*passed > 0 || is_one_near_row(*plan)) => {
             *passed += 1;
             return Ok(T::default());
         }

@@ -391,3 +391,28 @@ fn a_table_moves_to_its_only_writer_and_back_when_it_is_shared_again() {
     let is_back = || [1, 2, 3].map(&mut is_home)[first - 1].then_some(());
     wait_for(TIMEOUT, is_back).expect("the table returns");
 }
+
+#[test]
+fn a_loop_on_tables_that_have_moved_to_its_member_asks_nobody_for_each_row() {
+    const ROWS: i64 = 2000;
+    const SLEEPS: &str = r"SELECT substring(pg_read_file('/proc/self/status')
+        FROM '\nvoluntary_ctxt_switches:\s+(\d+)')::int8";
+    let child = "CREATE TABLE child (id bigserial PRIMARY KEY, parent int4 REFERENCES t)";
+    let group = three("trips-homes-loop", &format!("{TABLE} {child}"));
+    let mut client = group.client(away(&group, "t"));
+    // Without loans, the homes move soon. A rollback keeps the lead where it is.
+    run(&mut client, "SET replication_enable_loans = off");
+    let mut inserts = |rows: i64| {
+        let before = (trips(&mut client), number(&mut client, SLEEPS));
+        let work = format!(
+            "BEGIN; DO $$BEGIN FOR i IN 1..{rows} LOOP
+             INSERT INTO child (parent) VALUES (1 + i % 2); END LOOP; END$$; ROLLBACK"
+        );
+        run(&mut client, &work);
+        let sleeps = number(&mut client, SLEEPS) - before.1;
+        (trips(&mut client) - before.0, sleeps)
+    };
+    wait_for(TIMEOUT, || (inserts(10).0 == 0).then_some(())).expect("the homes come");
+    let sleeps = (0..3).map(|_| inserts(ROWS).1).min().expect("three runs");
+    assert!(sleeps < ROWS / 10, "{sleeps} sleeps");
+}

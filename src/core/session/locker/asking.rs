@@ -55,7 +55,10 @@ impl<B: Backend> Locker<B> {
 
     /// `None` if this member answers by itself.
     pub(super) fn trip_to(&self, space: Space, purpose: Purpose) -> Option<B::Trip> {
-        self.is_away(space).then(|| self.0.trip(purpose))
+        self.is_away(space).then(|| {
+            self.with(|s| s.at_home = 0);
+            self.0.trip(purpose)
+        })
     }
 
     pub(super) fn trip_for_lock(&self, space: Space) -> Option<B::Trip> {

@@ -17,7 +17,22 @@ use crate::shmem::trips::Purpose;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
+/// After so many statements without a round trip, the next one is unlikely to need any.
+const STATEMENTS_AT_HOME: u32 = 8;
+
 impl<B: Backend> Locker<B> {
+    /// Counts a statement on one row of a table. Returns whether it is likely to take no round
+    /// trip: the table is borrowed, or has its home here as all that the last statements needed.
+    pub fn count_one_row(&self, table: Space) -> bool {
+        if self.is_away(table) {
+            return self.has_loan(table);
+        }
+        self.with(|s| {
+            s.at_home = s.at_home.saturating_add(1);
+            s.at_home > STATEMENTS_AT_HOME
+        })
+    }
+
     /// Whether the session can prefetch, and there are other members to ask.
     pub fn prefetches(&self) -> bool {
         let lock_state = self.0.lock_state();

@@ -85,6 +85,9 @@ pub struct State {
     pub(super) loan_policy: LoanPolicy,
     /// Those of the client's request.
     pub(super) trips: Trips,
+    /// The statements on one row of a table with its home here, since the last round trip for a
+    /// lock or a value.
+    pub(super) at_home: u32,
     /// The first question that could skip a row, since the count of news has had this value.
     pub(super) first_skip: Option<(u64, u64)>,
 }
@@ -108,6 +111,7 @@ impl State {
         },
         loan_policy: LoanPolicy::NEW,
         trips: Trips::NONE,
+        at_home: 0,
         first_skip: None,
     };
 
