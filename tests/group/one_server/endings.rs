@@ -259,10 +259,14 @@ fn a_commit_that_stands_still_holds_up_only_those_who_need_its_end() {
             2,
             "{log}"
         );
+        // A NOWAIT that waits for the end lets a reader in, and is refused while that one runs.
+        let mut reader = bounded(1);
         let found = outcome_beside(&group, 3, PAST_READER.0, || {
-            run(&mut bounded(1), "TABLE read");
-            drop(held);
+            run(&mut reader, "BEGIN; TABLE read");
         });
+        assert_eq!(found, "55P03");
+        run(&mut reader, "COMMIT");
+        let found = outcome_beside(&group, 3, PAST_READER.0, || drop(held));
         assert_eq!(found, PAST_READER.1);
     });
 }
