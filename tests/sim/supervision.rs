@@ -62,6 +62,7 @@ impl Server {
             stats,
             connected: &|id| connected.contains(&id),
             unreachable,
+            has_lost_packets: false,
             condition,
         };
         self.drive(ctx, |replica, node, out| replica.tick(tick, node, out));

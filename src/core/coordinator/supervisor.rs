@@ -42,6 +42,8 @@ pub struct Situation<'a> {
     pub connected: &'a dyn Fn(MemberId) -> bool,
     /// The members whose hosts don't answer.
     pub unreachable: &'a [MemberId],
+    /// Whether its connections have lost packets since the last tick.
+    pub has_lost_packets: bool,
     /// What its server knows of its vitals.
     pub vitals: Vitals,
     /// The last GID that is on its disk.
@@ -316,6 +318,9 @@ impl Supervisor {
         let (had_lease, revoked) = std::mem::replace(&mut self.lease_seen, seen);
         if had_lease && !seen.0 && revoked != seen.1 {
             self.monitor.lease_revoked(at.now);
+        }
+        if at.has_lost_packets {
+            self.monitor.lost_packets(at.now);
         }
         self.monitor.measure(&voters, at.now);
         let wish = match at.wants_lease {

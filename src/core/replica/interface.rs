@@ -88,6 +88,8 @@ pub struct Tick<'a> {
     pub connected: &'a dyn Fn(MemberId) -> bool,
     /// The members whose hosts don't answer.
     pub unreachable: &'a [MemberId],
+    /// Whether its connections have lost packets since the last tick.
+    pub has_lost_packets: bool,
     /// The condition of its server.
     pub condition: Condition,
 }

@@ -292,6 +292,7 @@ impl<S: Server> Replica<S> {
             stats: tick.stats,
             connected: tick.connected,
             unreachable: tick.unreachable,
+            has_lost_packets: tick.has_lost_packets,
             vitals: condition.vitals,
             flushed: condition.flushed,
             log_waits: condition.log_waits,

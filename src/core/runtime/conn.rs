@@ -118,12 +118,20 @@ pub struct Conn {
     silent: u32,
     /// Ticks since anything was sent.
     idle: u32,
+    /// As of the last call of [`Conn::has_retransmitted`].
+    retransmissions: u32,
 }
 
 impl Conn {
     /// Whether the other side is silent, and so is the kernel of its host.
     pub fn is_unreachable(&self) -> bool {
         self.silent > 1 && net::is_unanswered(&self.socket)
+    }
+
+    /// Whether the kernel has sent anything again since the last call.
+    pub fn has_retransmitted(&mut self) -> bool {
+        let count = net::retransmissions(&self.socket);
+        std::mem::replace(&mut self.retransmissions, count) != count
     }
 
     /// Creates a connection to a member. The socket is not connected yet. `hello` is the first
@@ -174,6 +182,7 @@ impl Conn {
             buf: Some(vec![0; RECV_BYTES]),
             silent: 0,
             idle: 0,
+            retransmissions: 0,
         }
     }
 

@@ -383,6 +383,7 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
         if Release::of(stats.common.features) >= Release::V0_2 {
             (self.peers).refuse_plain(&mut *self.backend, &mut self.inputs);
         }
+        let has_lost_packets = self.peers.have_lost_packets();
         let connected = &|member| self.peers.connected(member);
         let (leads, flushes) = (self.gcs.leads(), self.flush_clock.read(now));
         let News {
@@ -400,6 +401,7 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
             stats,
             connected,
             unreachable,
+            has_lost_packets,
             condition,
         };
         self.replica.tick(tick, &mut self.gcs, &mut self.effects);

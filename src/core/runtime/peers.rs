@@ -126,6 +126,12 @@ impl Peers {
             .collect()
     }
 
+    /// Whether a connection with a member has lost packets since the last call.
+    pub fn have_lost_packets(&mut self) -> bool {
+        let has_lost = |id: &&ConnId| self.conns.get_mut(id).is_some_and(Conn::has_retransmitted);
+        self.up.values().filter(has_lost).count() > 0
+    }
+
     /// Whether the member is connected.
     pub fn connected(&self, member: MemberId) -> bool {
         self.up.contains_key(&member)

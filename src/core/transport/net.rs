@@ -94,19 +94,29 @@ pub fn send_some(socket: &TcpStream, data: &mut Gather) -> io::Result<()> {
 /// Whether the other host has not acknowledged data within the timeout for retransmission (tcp(7)).
 /// The kernel of a host that is merely busy still does.
 #[must_use]
-#[expect(unsafe_code, reason = "nix has no TCP_INFO")]
 pub fn is_unanswered(socket: &TcpStream) -> bool {
+    tcp_info(socket).is_some_and(|info| info.tcpi_retransmits > 0)
+}
+
+/// How many segments the kernel has sent again on this connection.
+#[must_use]
+pub fn retransmissions(socket: &TcpStream) -> u32 {
+    tcp_info(socket).map_or(0, |info| info.tcpi_total_retrans)
+}
+
+#[expect(unsafe_code, reason = "nix has no TCP_INFO")]
+fn tcp_info(socket: &TcpStream) -> Option<libc::tcp_info> {
     let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
     // SAFETY: the struct has only integers, and the kernel writes at most `length` bytes.
     unsafe {
         let mut info: libc::tcp_info = std::mem::zeroed();
-        libc::getsockopt(
+        let status = libc::getsockopt(
             socket.as_raw_fd(),
             libc::IPPROTO_TCP,
             libc::TCP_INFO,
             (&raw mut info).cast(),
             &raw mut length,
-        ) == 0
-            && info.tcpi_retransmits > 0
+        );
+        (status == 0).then_some(info)
     }
 }

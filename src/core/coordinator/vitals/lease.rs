@@ -15,6 +15,10 @@ struct Symptom {
     /// It must show in the first number of periods, among the second number of the last ones that
     /// had commits. Two bursts reach either too few periods, or too small a share.
     periods: (usize, usize),
+    /// A period with a larger share of such promises has a burst, and does not count.
+    burst: f64,
+    /// Whether it counts only while packets get lost, because jitter looks the same.
+    needs_losses: bool,
     /// The least share of promises, and the least number beyond what is usual in the group.
     share: f64,
     surplus: f64,
@@ -26,18 +30,31 @@ impl Symptom {
     }
 }
 
-const SYMPTOMS: [Symptom; 3] = [
+const SYMPTOMS: [Symptom; 4] = [
     // Distance, or a slow disk.
     Symptom {
         count: |tally| tally.late,
         periods: (5, 7),
+        burst: 1.0,
+        needs_losses: false,
         share: 0.5,
         surplus: 4.0,
     },
-    // Lost packets, or a busy processor.
+    // Lost packets. Under a steady load, the next packet soon reveals a loss.
+    Symptom {
+        count: |tally| tally.late,
+        periods: (6, 9),
+        burst: 0.25,
+        needs_losses: true,
+        share: 0.015,
+        surplus: 8.0,
+    },
+    // A busy processor, or losses that only a timeout reveals.
     Symptom {
         count: |tally| tally.very_late,
         periods: (7, 8),
+        burst: 1.0,
+        needs_losses: false,
         share: 0.02,
         surplus: 8.0,
     },
@@ -45,6 +62,8 @@ const SYMPTOMS: [Symptom; 3] = [
     Symptom {
         count: |tally| tally.very_late,
         periods: (14, 24),
+        burst: 1.0,
+        needs_losses: false,
         share: 0.01,
         surplus: 10.0,
     },
@@ -59,6 +78,9 @@ const SUSPICION_PERIODS: (usize, usize) = (2, 3);
 /// A member is also late if others have revoked its lease so often in this time.
 const REVOCATIONS: usize = 3;
 const REVOCATION_TIME: Duration = Duration::from_secs(30);
+/// Packets get lost if they did in so many ticks of this time.
+const LOSSES: usize = 5;
+const LOSS_TIME: Duration = Duration::from_secs(10);
 /// A member must be quick for so long. That doubles if it loses the lease again within `RELAPSE`.
 const PROBATION: Duration = Duration::from_secs(10);
 const PROBATION_MAX: Duration = Duration::from_secs(320);
@@ -93,6 +115,7 @@ pub(super) struct Lease {
     periods: VecDeque<(Time, Period)>,
     early_until: Time,
     revocations: Vec<Time>,
+    losses: Vec<Time>,
     /// When the member has last lost or got its lease, if it ever has.
     changed: Option<Time>,
     probation: Duration,
@@ -107,6 +130,7 @@ impl Lease {
             periods: VecDeque::new(),
             early_until: Time::ZERO,
             revocations: Vec::new(),
+            losses: Vec::new(),
             changed: None,
             probation: PROBATION,
             is_late: false,
@@ -128,6 +152,11 @@ impl Lease {
     /// Counts that others have taken the lease away.
     pub fn revoked(&mut self, now: Time) {
         self.revocations.push(now);
+    }
+
+    /// Counts a tick in which the member's connections have lost packets.
+    pub fn lost_packets(&mut self, now: Time) {
+        self.losses.push(now);
     }
 
     /// Whether promises should not wait for this member's helpers.
@@ -161,7 +190,9 @@ impl Lease {
         let usual = shares.get(voters.len() / 2).copied().unwrap_or(1.0);
         let own = total(periods.iter().copied(), self.me).to_others;
         let surplus = (share(own) - usual * FACTOR * part) * own.timed as f64;
-        share(own) >= symptom.share * part && surplus >= symptom.surplus * part
+        share(own) >= symptom.share * part
+            && surplus >= symptom.surplus * part
+            && (!symptom.needs_losses || self.losses.len() >= LOSSES)
     }
 
     /// Whether it keeps showing.
@@ -174,7 +205,8 @@ impl Lease {
     ) -> bool {
         let periods = Vec::from_iter(self.own_periods().take(among).map(|(_, period)| period));
         let has_it = |period: &&&Period| {
-            symptom.share_of(period[&self.me].to_others) >= symptom.share * part / 2.0
+            let share = symptom.share_of(period[&self.me].to_others);
+            (symptom.share * part / 2.0..=symptom.burst).contains(&share)
         };
         periods.iter().filter(has_it).count() >= showing
             && self.shows(symptom, part, &periods, voters)
@@ -203,6 +235,7 @@ impl Lease {
     /// flushes are about as quick as those of a majority.
     pub fn end_period(&mut self, voters: &[MemberId], is_close: bool, now: Time) {
         (self.revocations).retain(|at| now - *at < REVOCATION_TIME && !self.is_late);
+        self.losses.retain(|at| now - *at < LOSS_TIME);
         let is_unreliable = self.revocations.len() >= REVOCATIONS;
         let has_news = self.current.contains_key(&self.me) || is_unreliable;
         if !self.current.is_empty() {
@@ -283,6 +316,42 @@ mod tests {
         assert_eq!(all, [vec![], vec![], vec![7]]);
         let rare = |_, _, member| Some(u64::from(member == 3));
         assert_eq!(changes(3, 3, true, &rare), [14]);
+    }
+
+    fn changes_with_scattered_delays(are_losses: bool) -> Vec<u64> {
+        // Of 60 promises a second, about so many are late if 2 % of the packets are lost.
+        const LATE: [u64; 10] = [3, 0, 4, 2, 1, 5, 0, 2, 3, 2];
+        let (mut lease, voters) = (Lease::new(MemberId(3)), [1, 2, 3].map(MemberId));
+        let has_changed = |second: &u64| {
+            for member in [2, 3] {
+                let late = LATE[*second as usize % 10] * u64::from(member == 3 && *second <= 100);
+                let tally = Tally {
+                    timed: 60,
+                    late,
+                    very_late: late / 4,
+                    ..Tally::default()
+                };
+                lease.add(MemberId(1), MemberId(member), tally);
+            }
+            let quick = Tally {
+                timed: 30,
+                ..Tally::default()
+            };
+            lease.add(MemberId(2), MemberId(1), quick);
+            if are_losses {
+                lease.lost_packets(Duration::from_secs(*second));
+            }
+            let was_late = lease.is_late;
+            lease.end_period(&voters, true, Duration::from_secs(*second));
+            lease.is_late != was_late
+        };
+        Vec::from_iter((1..=200).filter(has_changed))
+    }
+
+    #[test]
+    fn losses_that_are_soon_repaired_cost_the_lease_while_they_last_and_jitter_does_not() {
+        assert_eq!(changes_with_scattered_delays(true), [8, 109]);
+        assert_eq!(changes_with_scattered_delays(false), []);
     }
 
     #[test]

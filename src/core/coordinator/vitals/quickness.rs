@@ -159,6 +159,11 @@ impl Monitor {
         self.lease.revoked(now);
     }
 
+    /// Counts a tick in which this member's connections have lost packets.
+    pub fn lost_packets(&mut self, now: Time) {
+        self.lease.lost_packets(now);
+    }
+
     /// Whether its promises should not wait for its helpers.
     #[must_use]
     pub fn promises_early(&self, now: Time) -> bool {
