@@ -56,7 +56,12 @@ grown() {
 }
 step "the same command makes a group of it" grown
 second_secret() {
-	openssl rand -hex 32 >>"$homes/secret" && signal HUP b && says b 'received SIGHUP' &&
+	# The server has reloaded while it joined, too.
+	reloads() { grep -c 'received SIGHUP' "$homes/b/log"; }
+	has_reloaded() { [ "$(reloads)" -gt "$1" ]; }
+	local before
+	before=$(reloads)
+	openssl rand -hex 32 >>"$homes/secret" && signal HUP b && at_last has_reloaded "$before" &&
 		cmp "$homes/secret" "${data_of[b]}/pg_group.secret"
 }
 step "SIGHUP takes a second secret" second_secret
