@@ -1,21 +1,28 @@
 //! A statement about a database that one member can't carry out fails alone, and changes nothing.
 
 use super::{TABLE, await_any, code, connect, fails, log_in, number, run, shop, watcher};
+use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use support::{TIMEOUT, TestGroup};
 
 /// A file system of member 3 with the tablespace `small`. Other members have much room there.
-struct Small(PathBuf);
+struct Small<'a> {
+    folder: PathBuf,
+    server: &'a Server,
+}
 
-impl Small {
-    fn new(group: &TestGroup) -> Option<Small> {
-        let small = Small(group.dir.join("small3"));
+impl Small<'_> {
+    fn new(group: &TestGroup) -> Option<Small<'_>> {
+        let small = Small {
+            folder: group.dir.join("small3"),
+            server: &group.servers[2],
+        };
         for server in &group.servers {
             let folder = group.dir.join(format!("small{}", server.number));
             std::fs::create_dir(&folder).expect("a folder");
-            if folder == small.0 && !small.mount("size=4m") {
+            if folder == small.folder && !small.mount("size=4m") {
                 eprintln!("skipped: only root can mount a file system");
                 return None;
             }
@@ -32,14 +39,16 @@ impl Small {
         let mut mount = Command::new("mount");
         mount
             .args(["-t", "tmpfs", "-o", options, "small"])
-            .arg(&self.0);
+            .arg(&self.folder);
         mount.status().is_ok_and(|status| status.success())
     }
 }
 
-impl Drop for Small {
+impl Drop for Small<'_> {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+        // A server that runs would find the folders of its databases gone.
+        let _ = self.server.stop(StopMode::Fast);
+        let _ = Command::new("umount").arg("-l").arg(&self.folder).status();
     }
 }
 
