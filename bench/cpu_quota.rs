@@ -51,7 +51,11 @@ impl CpuQuotas {
     fn make(&mut self, name: &str) -> io::Result<PathBuf> {
         let name = format!("pgr-bench-{}-{name}", std::process::id());
         let dir = self.parent.join(name);
-        fs::create_dir(&dir)?;
+        // An earlier one stays if a process began or ended in it while it was emptied.
+        match fs::create_dir(&dir) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            made => made?,
+        }
         self.made.push(dir.clone());
         let quota = (self.share * f64::from(PERIOD_US)) as u32;
         match self.version {
