@@ -72,7 +72,6 @@ impl CpuQuotas {
     ///
     /// # Errors
     /// The kernel refuses.
-    #[allow(dead_code, reason = "some benchmarks keep them")]
     pub fn lift(&self) -> io::Result<()> {
         let outside = self.parent.join("cgroup.procs");
         for dir in &self.made {
@@ -137,6 +136,8 @@ pub fn describe(quotas: &Result<CpuQuotas, String>) -> String {
 
 impl Drop for CpuQuotas {
     fn drop(&mut self) {
+        // After a failure, some servers would otherwise keep their limits while others have none.
+        let _ = self.lift();
         for dir in &self.made {
             let _ = fs::remove_dir(dir);
         }

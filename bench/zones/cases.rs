@@ -54,7 +54,7 @@ pub struct Case {
     pub round_trip_ms: u32,
     pub load: Load,
     pub clients: u32,
-    /// The primaries come first.
+    /// The first is the one with which the others are compared.
     pub contenders: Vec<Contender>,
 }
 
@@ -81,13 +81,18 @@ impl Case {
 
     /// Whether each server has a CPU quota.
     pub fn has_quotas(&self) -> bool {
-        matches!(self.set, "zones" | "regions" | "one member" | "local")
+        matches!(
+            self.set,
+            "zones" | "regions" | "baseline" | "one member" | "local"
+        )
     }
 
     /// The number of its rounds and their seconds, unless the environment has others.
     pub fn rounds(&self) -> (usize, u32) {
         match self.set {
             "zones" | "regions" => (5, 10),
+            // The difference is smaller than what one run of autovacuum costs.
+            "baseline" => (7, 3),
             _ => (3, 3),
         }
     }
@@ -104,14 +109,19 @@ pub fn all() -> Vec<Case> {
         contenders: [&[Primary(Zones::Own)], others].concat(),
     };
     let [leader, follower, all] = [Leader, Follower, All].map(|w| Group(Locks::Group, w));
-    let (mut spread, local) = (
-        vec![Primary(Zones::All), all],
-        [all, Group(Locks::Local, All)],
-    );
-    spread.extend(baseline_programs().map(|_| Contender::Baseline));
+    let (spread, local) = ([Primary(Zones::All), all], [all, Group(Locks::Local, All)]);
     let mut cases = Vec::new();
     for (set, round_trip_ms) in [("zones", 2), ("regions", 20)] {
         cases.extend(Load::EVERYDAY.map(|load| case(set, round_trip_ms, load, 24, &spread)));
+    }
+    for round_trip_ms in [2, 20]
+        .into_iter()
+        .filter(|_| baseline_programs().is_some())
+    {
+        cases.extend(Load::EVERYDAY.map(|load| Case {
+            contenders: vec![Contender::Baseline, all],
+            ..case("baseline", round_trip_ms, load, 24, &[])
+        }));
     }
     cases.extend([
         case("one member", 2, Load::Simple, 24, &[leader]),

@@ -19,7 +19,7 @@ impl Measured {
 
     pub fn table(&self) -> String {
         let mut text = format!("\n{}\n", self.case.title());
-        text += "| servers | tps | against the primary | with its clients in all zones | mean, ms | p99, ms | lag, s | retries | coordinator, µs |\n";
+        text += "| servers | tps | against the first | against a primary with clients in all zones | mean, ms | p99, ms | lag, s | retries | coordinator, µs |\n";
         let rows = self.rows();
         for (who, runs) in &rows {
             let of = |value: fn(&Run) -> f64| median(runs.iter().map(value));
@@ -35,13 +35,6 @@ impl Measured {
             );
             let us = of(|r| r.coordinator_us);
             writeln!(text, "| {name} | {tps:.0} | {ratio} | {far} | {mean:.1} | {p99:.1} | {lag} | {retries:.2} | {us:.0} |").expect("a string");
-        }
-        let runs_of = |wanted: fn(&Contender) -> bool| rows.iter().find(|row| wanted(&row.0));
-        if let Some((_, baseline)) = runs_of(|who| *who == Contender::Baseline)
-            && let Some((_, group)) = runs_of(|who| matches!(who, Contender::Group(..)))
-        {
-            let ratio = spread(ratios(group, baseline));
-            writeln!(text, "the group against the baseline: {ratio}").expect("a string");
         }
         text
     }
