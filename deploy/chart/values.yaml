@@ -51,10 +51,13 @@ priorityClassName: ""
 podAnnotations: {}
 # More containers for each member's pod, such as a pooler or an exporter.
 sidecars: []
+# A ServiceAccount for the members' pods, such as one that may use the bucket of the backups.
+serviceAccountName: ""
 # ScheduleAnyway or DoNotSchedule: what happens if pods can't be spread evenly.
 spread:
   zones: ScheduleAnyway
-  nodes: ScheduleAnyway
+  # By default DoNotSchedule. A release that runs already keeps what it has.
+  nodes: ""
 
 service:
   type: ClusterIP

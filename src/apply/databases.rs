@@ -4,7 +4,7 @@
 //! removes what the first attempt has left.
 
 use super::sequences::is_ours;
-use super::{failover, postponed};
+use super::{current, failover, postponed};
 use crate::member::databases::{Change, Message, UNDER_WAY, check_disks, close, lineage};
 use crate::member::index_builder;
 use crate::member::remote_catalogs::POWERLESS_ROLE;
@@ -14,7 +14,7 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::sequence::with_ranges;
 use crate::pg::text::c_string;
-use crate::pg::{elog, latch, names, roles, shmem, sys};
+use crate::pg::{commit_gid, elog, latch, names, roles, shmem, sys};
 use crate::process::databases;
 use crate::worker::inquiry;
 use pgr_core::changeset::header::Header;
@@ -228,6 +228,8 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             databases::invalidate(database);
             close(database, &[])?;
             postponed::forget(database)?;
+            let (_, commit) = current::positions().ok_or_else(|| internal("a drop has no GID"))?;
+            commit_gid::mark(commit)?;
             pg::remove(database)?;
             latch::stop_point(c"replication-database-files");
             failover::forget_database(databases::number(database))?;

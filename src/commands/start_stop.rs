@@ -5,7 +5,7 @@ use crate::member::{admission, coordinator, site, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::{self, Tuple};
-use crate::pg::{elog, guc, relation, shmem, sys};
+use crate::pg::{backend, elog, guc, relation, shmem, sys};
 use crate::process::starting::{self, StartStage, Starting};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, left};
@@ -401,14 +401,9 @@ pub fn is_alone() -> bool {
         .eq([me])
 }
 
-pub fn is_superuser() -> bool {
-    // SAFETY: reads the state of this session.
-    unsafe { sys::pgr_shim_is_superuser() }
-}
-
 /// Fails unless the user is a superuser.
 pub fn privileged(verb: &str) -> Result<()> {
-    if is_superuser() {
+    if backend::is_superuser() {
         return Ok(());
     }
     Err(

@@ -1,9 +1,9 @@
 //! Functions of the statistics views, whose names begin with `pg_stat_replication_`.
 
-use crate::member::row_check;
+use crate::member::{row_check, site};
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
-use crate::process::{databases, disks, founding, membership};
+use crate::process::{databases, disks, founding, group_time, membership};
 use crate::worker::trips;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
@@ -60,6 +60,16 @@ pub(super) fn null() -> sys::Datum {
 
 pub(super) fn some(value: impl ToString) -> Option<String> {
     Some(value.to_string())
+}
+
+/// A `TimestampTz` as input for a column.
+fn timestamp(time: i64) -> String {
+    // A Julian day is the one form of input that needs no calendar.
+    let (days, micros) = (time.div_euclid(DAY), time.rem_euclid(DAY));
+    let (day, seconds) = (days + JULIAN_DAY_OF_2000, micros / 1_000_000);
+    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let fraction = micros % 1_000_000;
+    format!("J{day} {hour:02}:{minute:02}:{second:02}.{fraction:06}+00")
 }
 
 /// Begins a result, which stays empty without a group.
@@ -238,13 +248,11 @@ pub unsafe fn comparisons(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         return Ok(null());
     };
     for (table, result) in row_check::results().read() {
-        // A Julian day is the one form of input that needs no calendar.
-        let (days, micros) = (result.time.div_euclid(DAY), result.time.rem_euclid(DAY));
-        let (day, seconds) = (days + JULIAN_DAY_OF_2000, micros / 1_000_000);
-        let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-        let fraction = micros % 1_000_000;
-        let time = format!("J{day} {hour:02}:{minute:02}:{second:02}.{fraction:06}+00");
-        rows.add(&[some(table), Some(time), some(result.is_equal)])?;
+        rows.add(&[
+            some(table),
+            Some(timestamp(result.time)),
+            some(result.is_equal),
+        ])?;
     }
     Ok(null())
 }
@@ -333,6 +341,47 @@ pub unsafe fn round_trips(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
             milliseconds(all_time),
             some(own),
             milliseconds(own_time),
+        ])?;
+    }
+    Ok(null())
+}
+
+/// Returns one row with the group's time, as this member knows it.
+///
+/// # Safety
+/// `call` must be the call data of the SQL function.
+pub unsafe fn clock(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    if let Some(mut rows) = unsafe { begin(call) }? {
+        let now = Some(group_time::for_commit());
+        let times = [now, group_time::of_majority(), group_time::last_commit()];
+        rows.add(&times.map(|time| time.map(timestamp)))?;
+    }
+    Ok(null())
+}
+
+/// Returns a row for each member that has told the fingerprints of its secrets.
+///
+/// # Safety
+/// `call` must be the call data of the SQL function.
+pub unsafe fn secrets(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let Some(mut rows) = unsafe { begin(call) }? else {
+        return Ok(null());
+    };
+    let health = shmem::reports().health.get();
+    let told = || health.iter().filter_map(|row| Some((row.id, row.secrets?)));
+    for (id, own) in told() {
+        // A file that was edited counts at the next start, also without a reload.
+        let configured = match id == shmem::group().me().0 {
+            true => site::configured_fingerprint(),
+            false => Some(own.configured),
+        };
+        rows.add(&[
+            some(id),
+            configured.map(|configured| format!("{configured:08x}")),
+            some(format!("{:08x}", own.in_use())),
+            some(told().all(|(_, other)| other.accepts(own.in_use()))),
         ])?;
     }
     Ok(null())

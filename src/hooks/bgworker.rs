@@ -5,7 +5,7 @@ use crate::member::resync::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
 use crate::process::wait::{Topic, Wait};
-use crate::process::{databases, disks, membership};
+use crate::process::{databases, disks, drain, membership};
 use crate::utility::classify;
 use pgr_core::datadir::diverged;
 use pgr_core::datadir::resync_files::{self, Adoption};
@@ -123,6 +123,7 @@ pub fn gate() -> Result<()> {
         }
         membership::begin_repairs();
     }
+    drain::enter();
     if let Some(why) = obstacle_to_writes() {
         backend::set_default_read_only(true)?;
         set_read_only(true);

@@ -5,7 +5,7 @@ use crate::member::template_copier;
 use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{group_locks, guc, shmem, sys, xact_log};
-use crate::process::{configuration, databases, membership, singleton};
+use crate::process::{configuration, databases, drain, membership, singleton};
 use crate::worker::locks::session;
 use crate::worker::login;
 use pgr_core::shmem::part::ProcessKind;
@@ -44,6 +44,7 @@ extern "C" fn pgr_shmem_init() {
     boundary(|| {
         shmem::init()?;
         xact_log::init()?;
+        drain::attach();
         if guc::gcs().is_some() {
             crate::pg::databases::keep_singletons()?;
         }
@@ -190,4 +191,21 @@ unsafe extern "C" fn pgr_do_client_gate(database: *const c_char) {
     // SAFETY: PostgreSQL passes a C string, or null for a connection without a database.
     let name = unsafe { database.as_ref().map(|first| CStr::from_ptr(first)) };
     boundary(|| name.map_or(Ok(()), |name| bgworker::prefetched_gate(name.to_bytes())));
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_turns_away() -> bool {
+    boundary_nofail(drain::turns_away)
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_ends_session(application: *const c_char) -> bool {
+    // SAFETY: PostgreSQL passes a C string.
+    let application = unsafe { CStr::from_ptr(application) };
+    boundary_nofail(|| drain::ends_session(application.to_bytes()))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pg_replication_end_sessions(_call: sys::FunctionCallInfo) -> sys::Datum {
+    boundary(|| drain::end_sessions().map(|()| 0))
 }

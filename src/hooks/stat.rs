@@ -4,6 +4,7 @@ use crate::commands::accepting::provider;
 use crate::commands::stat;
 use crate::pg::guard::boundary;
 use crate::pg::{configuration, sys};
+use crate::process::group_time;
 use crate::utility::defaults;
 
 #[unsafe(no_mangle)]
@@ -92,4 +93,21 @@ extern "C" fn pg_stat_get_replication_loan_uses(_call: sys::FunctionCallInfo) ->
 #[unsafe(no_mangle)]
 extern "C" fn pg_replication_check_ssl(_call: sys::FunctionCallInfo) -> sys::Datum {
     boundary(|| configuration::can_load_tls().map(sys::Datum::from))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pg_replication_now(_call: sys::FunctionCallInfo) -> sys::Datum {
+    boundary(|| Ok(group_time::recovery_target() as sys::Datum))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_clock(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::clock(call) })
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_secrets(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::secrets(call) })
 }

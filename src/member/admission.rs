@@ -36,6 +36,7 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     shmem::shared().answers().clear();
     shmem::order().row_hashes.clear();
     crate::process::singleton::forget_takeovers();
+    crate::process::group_time::forget_commits();
 }
 
 /// Makes this server one that has a copy of a group's database, and has not joined yet. The

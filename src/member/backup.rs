@@ -125,6 +125,7 @@ pub fn keep(secret: &str, secrets: &[Secret]) -> std::result::Result<(), String>
 /// directory is not this server's.
 pub fn forget(secret: &str) -> io::Result<()> {
     remove(Path::new(INVITATION))?;
+    secret::store_former(Path::new("."), None).map_err(io::Error::other)?;
     place(secret).map_or(Ok(()), |secret| remove(&secret))
 }
 

@@ -5,7 +5,7 @@ mod effects;
 mod inbox;
 
 use super::helpers::Helpers;
-use super::interrupts::{is_reloaded, serve_interrupts};
+use super::interrupts::serve_interrupts;
 use super::long_answers::LongAnswers;
 use super::moving::Moving;
 use super::outbox::Outbox;
@@ -13,6 +13,7 @@ use super::positions::Positions;
 use super::postgres::Postgres;
 use super::resync::Resyncer;
 use super::resync::transfers::{TransferEnd, Transfers};
+use super::secrets::Secrets;
 use super::{collations, index_builder, site};
 use crate::pg::guard::PgError;
 use crate::pg::{backend, elog, guc, latch, shmem, sys, two_phase};
@@ -27,7 +28,6 @@ use pgr_core::coordinator::vitals::Vitals;
 use pgr_core::datadir::group_file::DIR;
 use pgr_core::datadir::replayed;
 use pgr_core::gcs::egcs::kind::{self, ByLibrary};
-use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::group_state::MemberRole;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::replica::{Condition, Effect, Event, Stop};
@@ -62,8 +62,7 @@ pub struct PgHost {
     broken: Option<String>,
     /// Error after which this process can't continue. The member can continue in the next process.
     interrupted: Option<PgError>,
-    /// [`guc::reloads`] when secrets and certificates were read last.
-    reloads: u32,
+    secrets: Secrets,
     moving: Moving,
     transfers: Transfers,
     long_answers: LongAnswers,
@@ -103,7 +102,7 @@ impl PgHost {
             stopping: false,
             broken: None,
             interrupted: None,
-            reloads: guc::reloads(),
+            secrets: Secrets::new(&site.trust),
             moving,
             transfers: Transfers::restored(),
             long_answers: LongAnswers::default(),
@@ -170,6 +169,7 @@ impl PgHost {
                 collations: self.collations,
                 max_prepared: self.has_data.then(two_phase::limit),
                 copy,
+                secrets: Some(self.secrets.fingerprints()),
                 ..Vitals::default()
             },
             flushed: self.positions.flushed(),
@@ -182,19 +182,6 @@ impl PgHost {
             drains: guc::drains(),
             leaves_homes: !guc::enable_home_moves(),
         }
-    }
-
-    fn new_trust(&mut self) -> Option<Trust> {
-        if !is_reloaded(&mut self.reloads) {
-            return None;
-        }
-        let keep = |error| {
-            tell(
-                sys::WARNING,
-                &format!("secret and certificates stay as they are: {error}"),
-            )
-        };
-        site::new_trust().map_err(keep).ok()
     }
 }
 
@@ -327,7 +314,7 @@ impl Host for PgHost {
         News {
             condition: self.condition(flushes, copy),
             commit_delay: guc::commit_delay(),
-            trust: self.new_trust(),
+            trust: self.secrets.tick(),
             needs: self.surveys.news(),
         }
     }

@@ -24,6 +24,7 @@ pub mod remote_catalogs;
 mod renumber;
 pub mod resync;
 pub mod row_check;
+mod secrets;
 pub mod site;
 pub mod snapshot_keeper;
 mod stocks;

@@ -33,6 +33,15 @@ pub fn secret_file() -> std::result::Result<String, String> {
     configured().map(|options| options.secret)
 }
 
+/// The fingerprint of the first secret in that file, as it is now.
+#[must_use]
+pub fn configured_fingerprint() -> Option<u32> {
+    let secrets = trust::read_secrets(&secret_file().ok()?).ok()?;
+    secrets
+        .first()
+        .map(pgr_core::gcs::egcs::rotation::fingerprint)
+}
+
 /// Addresses at which to look for members.
 pub(super) fn seeds(options: &Options) -> Vec<String> {
     match &options.network {

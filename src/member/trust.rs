@@ -1,6 +1,8 @@
 //! What this server shows other members, and expects of them: the group's secret, and certificates.
 
-use crate::pg::guc;
+use crate::pg::{guc, shmem};
+use pgr_core::gcs::egcs::rotation::Rotation;
+use pgr_core::gcs::egcs::secret::Secret;
 use pgr_core::gcs::egcs::tls::{Credentials, Files, Trust};
 use pgr_core::runtime::secret::{self, SecretError};
 use std::path::{Path, PathBuf};
@@ -11,13 +13,24 @@ use std::path::{Path, PathBuf};
 /// # Errors
 /// The text says which file can't be used, and why.
 pub fn load(file: &str, makes_secret: bool) -> Result<Trust, String> {
-    let unusable =
-        |e: SecretError| format!("could not use the group's secret in file \"{file}\": {e}");
-    let path = Path::new(file);
-    if makes_secret && !path.exists() {
-        secret::create(path).map_err(unusable)?;
+    if makes_secret && !Path::new(file).exists() {
+        secret::create(Path::new(file)).map_err(|e| unusable(file, &e))?;
     }
-    let secrets = secret::load(path).map_err(unusable)?;
+    let former = secret::load_former(Path::new(shmem::DATA_DIR));
+    of_secrets(Rotation::new(read_secrets(file)?, former).in_force())
+}
+
+/// Reads the secrets from this file.
+pub fn read_secrets(file: &str) -> Result<Vec<Secret>, String> {
+    secret::load(Path::new(file)).map_err(|e| unusable(file, &e))
+}
+
+fn unusable(file: &str, error: &SecretError) -> String {
+    format!("could not use the group's secret in file \"{file}\": {error}")
+}
+
+/// Adds the certificates to these secrets.
+pub fn of_secrets(secrets: Vec<Secret>) -> Result<Trust, String> {
     match of_files()? {
         Some(credentials) => Ok(Trust {
             secrets,

@@ -397,3 +397,16 @@ pub fn works_for_users() -> bool {
     // SAFETY: reads variables of this process.
     unsafe { sys::pgr_shim_works_for_users() }
 }
+
+/// Whether the current user is a superuser.
+#[must_use]
+pub fn is_superuser() -> bool {
+    // SAFETY: in a transaction.
+    unsafe { sys::pgr_shim_is_superuser() }
+}
+
+/// Sets the latches of all sessions.
+pub fn wake_sessions() {
+    // SAFETY: raises nothing.
+    unsafe { sys::pgr_shim_wake_sessions() }
+}

@@ -1,8 +1,10 @@
 //! The GID and the time that the commit record of this process carries.
 
-use super::sys;
+use super::guard::{self, Result};
+use super::{shmem, sys};
 use pgr_core::ids::Gid;
 use std::ffi::CStr;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A transaction's place in the order of commits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,6 +17,8 @@ pub struct Commit {
 
 /// Lets the next commit record commit the transactions from `first` to `last`.
 pub fn set(group_id: u64, first: Commit, last: Commit) {
+    let time = last.time.try_into().unwrap_or(0);
+    shmem::sessions().last_commit_time.fetch_max(time, Relaxed);
     // SAFETY: variables of this process, read by the commit code of this process.
     unsafe {
         sys::pgr_first_commit_time = if first == last { 0 } else { first.time };
@@ -22,6 +26,13 @@ pub fn set(group_id: u64, first: Commit, last: Commit) {
         sys::pgr_commit_gid.group_id = group_id;
         sys::pgr_commit_gid.gid = last.gid.0;
     }
+}
+
+/// Writes a record at which recovery stops if it would stop before this commit. That is for work
+/// that redo can't take back.
+pub fn mark(commit: Commit) -> Result<()> {
+    // SAFETY: outside of recovery and of critical sections.
+    guard::call0(|e| unsafe { sys::pgr_shim_mark_commit(commit.gid.0, commit.time, e) })
 }
 
 /// Gives the record of the ROLLBACK PREPARED that `roll_back` writes this time.

@@ -29,6 +29,9 @@ pub enum Command {
         place: BackupPlace,
         file: PathBuf,
     },
+    /// Take a backup now, list the backups, or prove one
+    #[command(subcommand)]
+    Backup(BackupAction),
     /// Wait until a member is online; exit 1 if it is not in time
     Wait {
         #[command(flatten)]
@@ -257,6 +260,48 @@ pub struct Member {
 }
 
 #[derive(clap::Subcommand)]
+pub enum BackupAction {
+    /// Let a member's `pgr run` take a backup, and wait for it
+    Now {
+        #[command(flatten)]
+        server: OneServer,
+        /// A full one, even if one with the changes since the last full one would do
+        #[arg(long)]
+        full: bool,
+    },
+    /// List the backups, and the times to which they can restore their group
+    List {
+        #[command(flatten)]
+        repository: ExistingPlace,
+        /// Only those of this group or stanza
+        group: Option<String>,
+    },
+    /// Restore into a scratch folder, check the result, and remove it; exit 1 if that fails
+    Verify {
+        #[command(flatten)]
+        repository: ExistingPlace,
+        /// A group or a stanza; by default the group with the newest backup
+        group: Option<String>,
+        /// A time with its zone, a GID, or latest
+        #[arg(long, value_name = "TARGET", default_value = "latest")]
+        to: String,
+        /// An empty or missing folder with room for the data; by default one in TMPDIR
+        #[arg(long, value_name = "DIR")]
+        scratch: Option<PathBuf>,
+    },
+}
+
+#[derive(clap::Args)]
+pub struct ExistingPlace {
+    /// The repository, as for `pgr run` (PGR_BACKUP_DIR)
+    #[arg(long, value_name = "DIR")]
+    pub backup_dir: Option<PathBuf>,
+    /// A configuration file of pgBackRest, as for `pgr run` (PGR_BACKUP_CONFIG)
+    #[arg(long, value_name = "FILE")]
+    pub backup_config: Option<PathBuf>,
+}
+
+#[derive(clap::Subcommand)]
 pub enum ConfigAction {
     /// List the group's parameters and rules, with their status on one member
     Show(OneServer),
@@ -327,7 +372,7 @@ pub struct Restart {
     /// Seconds that each member gets to come back
     #[arg(long, default_value_t = 300)]
     pub timeout: u64,
-    /// Also if the others are no majority without a member
+    /// Also if the others are no majority without a member, or an archive hangs
     #[arg(long)]
     pub force: bool,
 }

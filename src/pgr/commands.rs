@@ -6,10 +6,13 @@ use crate::console::{print_report, programs, progress};
 use crate::environment::wrong;
 use crate::members::Entry;
 use crate::new_member::{self, Request};
+use crate::sessions::Departure;
 use crate::target::TargetServer;
-use crate::{demo, diagnostics, drain, health, interrupt, log, moving, restart, shrink, wait};
+use crate::{
+    demo, diagnostics, drain, health, interrupt, log, moving, patience, restart, shrink, wait,
+};
 use local_group::server::StopMode;
-use local_group::{LocalGroup, Result, UpOptions, status, verify};
+use local_group::{LocalGroup, Result, Server, UpOptions, status, verify};
 use nix::sys::signal::Signal;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,7 +21,12 @@ use std::time::Duration;
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub fn run(command: Command) -> Result<ExitCode> {
+    use Command::{Demo, Health, Run};
+    if !matches!(command, Run(_) | Health { .. } | Demo { .. }) {
+        patience::watch();
+    }
     match command {
+        Command::Backup(action) => crate::run::backup(action)?,
         Command::Run(flags) => crate::run::run(*flags)?,
         Command::ArchiveWal { place, file } => crate::run::archive_wal(place, &file)?,
         Command::Wait {
@@ -119,9 +127,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
             timeout,
         } => moving::run(step, &from, &to, Duration::from_secs(timeout))?,
         Command::Kill(m) => LocalGroup::open(&m.dir.dir)?.member(m.member)?.kill()?,
-        Command::Stop(m) => LocalGroup::open(&m.dir.dir)?
-            .member(m.member)?
-            .stop(StopMode::Fast)?,
+        Command::Stop(m) => stop(LocalGroup::open(&m.dir.dir)?.member(m.member)?)?,
         Command::Start(m) => {
             let group = LocalGroup::open(&m.dir.dir)?;
             let server = group.member(m.member)?;
@@ -163,6 +169,15 @@ pub fn run(command: Command) -> Result<ExitCode> {
         Command::Log { dir, check } => log::check(&dir, !check)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn stop(server: &Server) -> Result<()> {
+    let login = Some("user=postgres dbname=postgres");
+    let target = TargetServer::new(Some(server.data.clone()), login)?.in_one_session();
+    if let Some(departure) = Departure::ask(&target) {
+        departure.see_off(&target, departure.deadline(), |news| println!("{news}"));
+    }
+    server.stop(StopMode::Fast)
 }
 
 fn target(server: OneServer) -> Result<TargetServer> {

@@ -85,7 +85,7 @@ pub fn drain(target: &TargetServer, grace: Duration, timeout: Duration, force: b
         await_turn(&target)?;
     }
     if let Err(why) = await_transactions(&target, left()) {
-        println!("a stop would end transactions: {why}");
+        println!("a stop would have to wait for transactions: {why}");
     }
     println!("member {id} is drained");
     Ok(())

@@ -13,7 +13,7 @@ use pgr_core::datadir::resync_files;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long the member may take to accept a connection, and for each answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Further requests that would wait for the member are answered with 503 at once.
 const WAITING_MAX: usize = 64;
+/// Only a login shows that a new client gets in, and a session keeps a smart shutdown from ending.
+const SESSION_TIME: Duration = Duration::from_secs(3);
 /// A member is in step if it has to apply no more transactions than this.
 const IN_STEP_MAX: i64 = 1000;
 
@@ -94,10 +96,11 @@ fn is_copying(server: &mut Connection) -> bool {
     server.query_one(&sql).is_ok_and(|row| row.is_true(0))
 }
 
-/// The member that is asked. The connection is kept.
+/// The member that is asked. The connection is kept for a moment.
 struct Member {
     target: TargetServer,
     client: Option<Connection>,
+    opened: Instant,
 }
 
 impl Member {
@@ -106,13 +109,22 @@ impl Member {
         let mut member = Member {
             target,
             client: None,
+            opened: Instant::now(),
         };
         let (requests, waiting) =
             mpsc::sync_channel::<(String, mpsc::Sender<Response>)>(WAITING_MAX);
         std::thread::spawn(move || {
-            for (path, reply) in waiting {
-                // The request may have timed out.
-                let _ = reply.send(member.answer(&path));
+            loop {
+                let request = waiting.recv_timeout(SESSION_TIME);
+                member
+                    .client
+                    .take_if(|_| member.opened.elapsed() >= SESSION_TIME);
+                match request {
+                    // The request may have timed out.
+                    Ok((path, reply)) => drop(reply.send(member.answer(&path))),
+                    Err(mpsc::RecvTimeoutError::Timeout) => {}
+                    Err(mpsc::RecvTimeoutError::Disconnected) => return,
+                }
             }
         });
         requests
@@ -178,6 +190,7 @@ impl Member {
             None => {
                 let mut client = self.target.open().map_err(libpq::Error::new)?;
                 client.execute(&format!("SET statement_timeout = {}", TIMEOUT.as_millis()))?;
+                self.opened = Instant::now();
                 client
             }
         };

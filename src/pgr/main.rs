@@ -18,25 +18,31 @@ mod metrics;
 mod moving;
 mod new_member;
 mod page;
+mod patience;
 mod peers;
 mod report;
 mod restart;
 mod run;
+mod sessions;
 mod shrink;
 mod status;
 mod survey;
 mod target;
 mod wait;
 
-use arguments::Arguments;
+use arguments::{Arguments, Command};
 use clap::Parser;
 use std::process::ExitCode;
 
 fn main() {
     console::end_quietly_without_reader();
     let arguments = Arguments::parse();
+    let has_log = matches!(arguments.command, Command::Run(_));
     let code = commands::run(arguments.command).unwrap_or_else(|error| {
-        eprintln!("pgr: {error}");
+        match has_log {
+            true => run::tell(&error.to_string()),
+            false => eprintln!("pgr: {error}"),
+        }
         ExitCode::FAILURE
     });
     console::exit(code)

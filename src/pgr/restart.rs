@@ -10,16 +10,17 @@ use crate::arguments::Restart;
 use crate::members::{self, Entry};
 use crate::new_member::during;
 use crate::report::{Member, Report};
+use crate::sessions::{self, Departure};
 use crate::status::TIMEOUT;
-use crate::survey::Configuration;
+use crate::survey::{Backlog, Configuration, Secrets};
 use crate::target::{Answer, RESTART, SUPERVISED, TargetServer};
 use crate::{drain, interrupt, wait};
 use local_group::libpq::{Connection, Conninfo};
 use local_group::{LocalGroupError, Result};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// An idle transaction holds up each member for at most this long.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// An archive gets this long to show that it works.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A member that can be restarted.
 struct Ready {
@@ -33,6 +34,9 @@ pub fn restart(flags: &Restart) -> Result<()> {
     let target =
         TargetServer::with_password(flags.server.dir.clone(), flags.server.connection.as_deref())?;
     let turns = plan(&target, flags)?;
+    if !flags.force {
+        check_archives(&turns)?;
+    }
     for (id, member) in &turns {
         take_turn(*id, member, flags)
             .map_err(|e| LocalGroupError::of((*id).into(), e.step, e.cause))?;
@@ -80,6 +84,41 @@ fn plan(target: &TargetServer, flags: &Restart) -> Result<Vec<(u16, TargetServer
     Ok(turns.into_iter().map(way).collect())
 }
 
+/// A server shuts down only when it has archived all its WAL, or has failed to. So each member gets
+/// a segment to archive.
+fn check_archives(members: &[(u16, TargetServer)]) -> Result<()> {
+    const FAILURES: &str = "SELECT failed_count FROM pg_stat_archiver
+        WHERE current_setting('archive_mode') <> 'off'
+            AND current_setting('archive_command') || current_setting('archive_library') <> ''";
+    const SWITCH: &str = "SELECT pg_create_restore_point('pgr restart'); SELECT pg_switch_wal()";
+    let failures = |session: &mut Connection| {
+        let row = session.query_opt(FAILURES).map_err(|e| e.message)?;
+        Answer::Ok(row.and_then(|row| row.number::<u64>(0)))
+    };
+    for (id, member) in members {
+        let begin = move |session: &mut Connection| {
+            let before = failures(session)?;
+            let switched = before.map(|_| session.execute(SWITCH)).transpose();
+            switched.map(|_| before).map_err(|e| e.message)
+        };
+        let outcome = wait::until(member, Duration::ZERO, begin).and_then(|before| {
+            wait::until(member, ARCHIVE_TIMEOUT, move |session| {
+                let backlog = Backlog::ask(session).map_err(|e| e.message)?;
+                match backlog.map_or(0, |backlog| backlog.files) {
+                    files if files > 0 && before.is_some() && failures(session)? == before => {
+                        Err(format!(
+                            "its shutdown would wait for its archive, which has not taken {files} files of WAL (see --force)"
+                        ))
+                    }
+                    _ => Ok(()),
+                }
+            })
+        });
+        outcome.map_err(|why| LocalGroupError::of((*id).into(), "checking the group", why))?;
+    }
+    Ok(())
+}
+
 fn check(session: &mut Connection, report: &Report) -> Answer<Ready> {
     let sql = format!(
         "SELECT current_setting('is_superuser')::bool, current_setting('{SUPERVISED}', true) = 'on'"
@@ -101,6 +140,10 @@ fn check(session: &mut Connection, report: &Report) -> Answer<Ready> {
             "it would not start again: there is an error in {place}"
         ));
     }
+    let secrets = Secrets::ask(session).map_err(|e| e.message)?;
+    if let Some(problem) = secrets.problem() {
+        return Err(format!("it might not get in again: {problem}"));
+    }
     Ok(Ready {
         server: session.same_server(),
         is_pending: !configuration.pending_restart.is_empty(),
@@ -111,7 +154,14 @@ fn check(session: &mut Connection, report: &Report) -> Answer<Ready> {
 fn take_turn(id: u16, member: &TargetServer, flags: &Restart) -> Result<()> {
     let [grace, timeout] = [flags.grace, flags.timeout].map(Duration::from_secs);
     let force = flags.force;
-    drain::drain(member, grace, timeout.min(DRAIN_TIMEOUT), force)?;
+    let (begun, limit) = (Instant::now(), timeout.min(sessions::PLANNED));
+    drain::drain(member, grace, limit, force)?;
+    if let Some(departure) = Departure::ask(member) {
+        let deadline = limit
+            .saturating_sub(begun.elapsed())
+            .max(sessions::UNPLANNED);
+        departure.see_off(member, deadline, |news| println!("member {id}: {news}"));
+    }
     let ask = move |session: &mut Connection| request(session, id, force);
     let outcome = interrupt::hold(|| wait::until(member, Duration::ZERO, ask))
         .map_err(during("asking for the restart"))

@@ -1,5 +1,6 @@
 //! `pgr wait`: ends when a member is online.
 
+use crate::patience;
 use crate::report::Report;
 use crate::target::{Answer, TargetServer};
 use local_group::libpq::Connection;
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The first answer may take this long, however short the timeout is.
 const FIRST_ANSWER: Duration = Duration::from_secs(10);
+const SILENT: &str = "the server does not answer";
 
 /// Waits until the member is online, and knows so many members in service.
 pub fn wait(target: &TargetServer, members: usize, timeout: Duration) -> Result<()> {
@@ -58,13 +60,17 @@ pub fn until<T: Send + 'static>(
             std::thread::sleep(pause_after(begun));
         }
     });
+    patience::waits_for(Some(SILENT));
     let first = answers.recv_timeout(timeout.max(FIRST_ANSWER));
-    let mut last = first.map_err(|_| "the server does not answer")?;
-    while last.is_err()
-        && let Ok(answer) = answers.recv_timeout(timeout.saturating_sub(begun.elapsed()))
-    {
-        last = answer;
+    let mut last = first.map_err(|_| SILENT)?;
+    while let Err(why) = &last {
+        patience::waits_for(Some(why));
+        match answers.recv_timeout(timeout.saturating_sub(begun.elapsed())) {
+            Ok(answer) => last = answer,
+            Err(_) => break,
+        }
     }
+    patience::waits_for(None);
     last
 }
 

@@ -26,6 +26,9 @@ use std::time::{Duration, Instant};
 /// the signal to shut down.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A longer time without a scheduler is worse than a job that is repeated.
+const CLOCK_WAIT_MAX: Duration = Duration::from_secs(300);
+
 /// Which worker a singleton is.
 #[derive(Clone, Copy)]
 pub struct Singleton {
@@ -165,6 +168,7 @@ pub fn enter(take_over: fn(Singleton) -> Result<Gid>) -> Result<()> {
         wait.until(look)?;
         let mut remarked = CString::default();
         if databases::is_replicated(database) {
+            await_clock_of_predecessor()?;
             // Without the mark it counts as dismissed, and so it is started again.
             let gid = take_over(singleton).inspect_err(|_| slot().singleton.store(0, SeqCst))?;
             let takeover = Takeover::here(gid);
@@ -178,6 +182,29 @@ pub fn enter(take_over: fn(Singleton) -> Result<Gid>) -> Result<()> {
         pg::databases::sign_connections(&remarked)?;
         guard::check_interrupts()
     })
+}
+
+/// A scheduler goes by its own member's clock. If that of its predecessor is ahead, it would repeat
+/// the jobs of the time between the two. So it waits until that time has passed.
+fn await_clock_of_predecessor() -> Result<()> {
+    let last = shmem::server().takeovers.last_member.load(SeqCst);
+    let predecessor = shmem::reports().health.of(MemberId(last as u16));
+    let (Some(ahead), begun) = (predecessor.clock_ahead, Instant::now()) else {
+        return Ok(());
+    };
+    let news = format!(
+        "the clock of member {last}, which has run this background worker, is {} s ahead",
+        ahead.as_secs()
+    );
+    if ahead > CLOCK_WAIT_MAX {
+        elog::log(sys::WARNING, &format!("{news}, so jobs may run twice"));
+        return Ok(());
+    }
+    if ahead.as_secs() > 0 {
+        elog::log(sys::LOG, &format!("{news}, so it waits as long"));
+    }
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEAD).polling();
+    wait.until(|| Ok(begun.elapsed() >= ahead)).map(drop)
 }
 
 /// Called when a session begins. Fails if a singleton has opened it whose turn is over.

@@ -6,11 +6,10 @@ use super::{libraries, start_checks};
 use crate::capture::message::CONFIGURATION;
 use crate::capture::role_names::named_key;
 use crate::capture::transaction as captured;
-use crate::commands::start_stop;
 use crate::pg::configuration as pg;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
-use crate::pg::{elog, library, shmem};
+use crate::pg::{backend, elog, library, shmem};
 use crate::process::{databases, membership};
 use crate::worker::{detached, errors};
 use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
@@ -209,7 +208,7 @@ fn check_libraries(list: &CStr, folder: &str) -> Result<()> {
 
 fn rules(file: File, value: Option<&CStr>) -> Result<Change> {
     let name = file.name();
-    if !start_stop::is_superuser() {
+    if !backend::is_superuser() {
         let message = format!("permission denied to change {name}");
         return Err(PgError::new("42501", message));
     }

@@ -7,7 +7,7 @@ use crate::pg::{backend, guc, replorigin, shmem, sys, transaction};
 use crate::process::channel::set_phase;
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{RequiredState, Topic, Wait};
-use crate::process::{disks, membership};
+use crate::process::{disks, group_time, membership};
 use pgr_core::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
 use pgr_core::changeset::sink::Sink;
 use pgr_core::group_state::GroupState;
@@ -15,7 +15,7 @@ use pgr_core::ids::{Incarnation, Oid};
 use pgr_core::limits::{COMPRESSED_FROM_BYTES, POOL_BLOCK_BYTES};
 use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
-use pgr_core::shmem::{Chain, ChainWriter, Class, clock};
+use pgr_core::shmem::{Chain, ChainWriter, Class};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -45,6 +45,7 @@ pub fn has_group() -> Result<bool> {
 
 /// Creates the header of a changeset that is multicast now. `xid` is the id of its transaction.
 pub fn header(mut flags: u16, xid: u64) -> Header {
+    let commit_ts = group_time::for_commit();
     if membership::number() != 0 {
         flags |= FLAG_FURTHER;
     }
@@ -62,17 +63,9 @@ pub fn header(mut flags: u16, xid: u64) -> Header {
         isolation: transaction::isolation(),
         xid,
         snapshot_gid: shmem::order().shown(),
-        commit_ts: group_time(),
+        commit_ts,
         database: Oid(membership::database()),
     }
-}
-
-/// The time for a changeset's header. It is this member's, and is corrected if the other members'
-/// clocks show that it is wrong.
-fn group_time() -> i64 {
-    let (before, own, after) = (clock::now_us(), backend::now(), clock::now_us());
-    let bounds = shmem::reports().time_bounds.get();
-    bounds.correct(own, before..=after)
 }
 
 /// Returns the changeset as one chain of blocks. It may wait for room, and serves no interrupts.

@@ -213,7 +213,7 @@ expired() {
 		PGR_BACKUP_RETENTION=1s back_up_every 10s c &&
 		at_last is_gone "$repository/backup/$(stanza c)/$oldest" &&
 		at_last is_gone "$repository/archive/$ended" && gives "$untouched" old_files &&
-		attempt d bash -c "$(recipe backups 'Watch the backups')" && grep -q "$(stanza c)" "$work/log"
+		attempt d pgr backup list --backup-dir /mnt/backups main2 && grep -q "$(stanza c)" "$work/log"
 }
 step "old backups and the wiped member's stanza expire, and the old group's stay" expired
 failing() {

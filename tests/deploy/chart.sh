@@ -3,7 +3,7 @@
 # has stored run on three machines, under a load.
 # shellcheck disable=SC2034,SC2154,SC2016,SC2317
 . "$(dirname "$0")/../build/lib/fleet.sh"
-needs_root_and helm etcd kube-apiserver kube-controller-manager kubectl
+needs_root_and helm etcd kube-apiserver kube-controller-manager kube-scheduler kubectl
 step "there is a pgBackRest" find_pgbackrest
 programs=$(unpack install | tail -n 1)
 cp "$(command -v pgbackrest)" "$programs"
@@ -55,6 +55,18 @@ incomplete() {
 		refused 'backups.retention' rendered --set backups.claimName=x,backups.retention=2weeks
 }
 step "it refuses backups and restores that can't work" incomplete
+misspelt() {
+	local value
+	for value in backup.secretName=x storage.classname=x spread.nodes=never; do
+		refused "${value%%[.=]*}" rendered --set "$value" || return 1
+	done
+}
+step "it refuses values that it does not know" misspelt
+with_account() {
+	echo '{serviceAccountName: bucket, backups: {claimName: x, interval: off}}' | rendered -f - |
+		grep -cE 'serviceAccountName: "bucket"|BACKUP_INTERVAL, value: "off"'
+}
+step "it takes a service account, and a bare off" gives 2 with_account
 with_claim() {
 	echo 'restore: {from: main, to: 12345678}' |
 		rendered -f - --set group=new,backups.claimName=nfs,backups.time=02:30 >"$work/rendered" &&
@@ -79,7 +91,7 @@ with_extras() {
 	local pod=.spec.template
 	control helm template more deploy/chart --set image=x,secretName=x -f "$work/extras.yaml" \
 		-s templates/members.yaml -s templates/services.yaml |
-		control kubectl create --dry-run=server -f - -o "jsonpath={$pod.spec.affinity..topologyKey}\
+		control kubectl create --dry-run=server -f - -o "jsonpath={$pod.spec.affinity.*.requiredDuringSchedulingIgnoredDuringExecution..topologyKey}\
 {$pod.spec.priorityClassName}{$pod.spec.containers[*].name}\
 {$pod.metadata.annotations.example\\.com/port}{.metadata.annotations.example\\.com/internal}"
 }
@@ -243,3 +255,25 @@ has_moment() {
 	moment=$(ask a "SELECT now() WHERE now() > to_timestamp($last + 1)") && [ -n "$moment" ]
 }
 step "the manual's command restores the group as a second release" logged restored
+
+# The nodes have no zones. One is empty, and one takes no pods.
+spread() {
+	local i
+	control kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
+		>"$work/scheduler.log" 2>&1 &
+	for i in 1 2 3 4; do
+		control kubectl create --validate=false -f - <<YAML || return 1
+{apiVersion: v1, kind: Node, metadata: {name: node$i, labels: {kubernetes.io/hostname: node$i}},
+ status: {capacity: {cpu: $((i == 3 ? 64 : 2)), memory: $((i == 3 ? 256 : 4))Gi, pods: 110}}}
+YAML
+		[ "$i" = 4 ] || control kubectl taint node "node$i" node.kubernetes.io/not-ready- || return 1
+	done
+	control helm template apart deploy/chart --set image=x,secretName=x,members=5 -s templates/members.yaml |
+		sed '/volumeClaimTemplates:/,$d; s/- {name: tmp, emptyDir: {}}/&\n        - {name: data, emptyDir: {}}/' |
+		control kubectl create -f - && at_last gives '2 2 1' pods_on_nodes
+}
+pods_on_nodes() {
+	control kubectl get pods -l app.kubernetes.io/instance=apart -o 'jsonpath={.items[*].spec.nodeName}' |
+		tr ' ' '\n' | sort | uniq -c | sort -rn | awk '{print $1}' | paste -sd ' '
+}
+step "no node gets a majority of the members" logged spread

@@ -63,7 +63,8 @@ for source in container.get("envFrom", []):
     environment |= get("configmap/" + source["configMapRef"]["name"])["data"]
 mounted = tuple(mount["mountPath"] for mount in container["volumeMounts"])
 for variable in container["env"]:
-    text = expanded(variable["value"])
+    # The only field that the chart asks for is the node, and each machine stands for one.
+    text = expanded(variable["value"]) if "value" in variable else root.parent.name
     environment[variable["name"]] = f"{root}{text}" if text.startswith(mounted) else text
 
 scripts = {name: hook["exec"]["command"] for name, hook in container.get("lifecycle", {}).items()}

@@ -104,6 +104,22 @@ fn an_old_snapshot_of_a_member_joins_again() {
 }
 
 #[test]
+fn a_snapshot_that_is_restored_twice_joins_both_times() {
+    let group = group("snapshot-twice", 3, TABLE);
+    let (third, snapshot) = (&group.servers[2], group.dir.join("snapshot"));
+    third.stop(StopMode::Fast).expect("stop");
+    copy(&third.data, &snapshot);
+    group.start(3);
+    write(&group, 3);
+    for (number, rows) in [(4, 100), (5, 200)] {
+        third.stop(StopMode::Fast).expect("stop");
+        fs::remove_dir_all(&third.data).expect("remove");
+        copy(&snapshot, &third.data);
+        assert_comes_back(&group, 3, number, rows);
+    }
+}
+
+#[test]
 fn a_member_that_starts_at_another_address_joins_again() {
     let group = group("new-address", 3, TABLE);
     group.servers[2].stop(StopMode::Fast).expect("stop");

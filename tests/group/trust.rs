@@ -1,5 +1,6 @@
 //! The group's secret and certificates, changed while the group runs.
 
+use crate::pgr_command::pgr;
 use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -177,4 +178,37 @@ fn a_base_backup_has_an_invitation_in_place_of_the_secret() {
         refused.to_string().contains("goes on without it"),
         "{refused}"
     );
+}
+
+#[test]
+fn one_edit_changes_the_secret_also_on_a_member_that_is_away() {
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t VALUES (1, 0);";
+    let group = group("one-edit", 3, init);
+    let count = "SELECT count(DISTINCT in_use) + count(DISTINCT configured) + count(*) FILTER (WHERE in_use <> configured)
+        FROM pg_stat_get_replication_secrets()";
+    let status = || pgr(&group, &["status", "-D", "."], &[]);
+    let file = group.dir.join("secret");
+    fs::write(&file, "5A".repeat(32)).expect("write");
+    let (is_sound, said) = status();
+    assert!(
+        !is_sound && said.contains("differ in their secret"),
+        "{said}"
+    );
+
+    group.execute(1, "SELECT pg_reload_conf()");
+    let has_logged = |number: usize, words: &str| {
+        let found = || group.servers[number - 1].log_tail(40).find(words);
+        wait_for(TIMEOUT, found).expect(words);
+    };
+    has_logged(1, "keeps its former secret");
+    comes_back(&group, 1);
+    group.execute(3, "SELECT pg_reload_conf()");
+    has_logged(3, "keeps its former secret");
+    group.servers[2].stop(StopMode::Fast).expect("stop");
+    group.execute(2, "SELECT pg_reload_conf()");
+    has_logged(1, "no longer accepts its former secret");
+    comes_back(&group, 3);
+    has_logged(3, "no longer accepts its former secret");
+    group.await_value(&group.servers[0], count, 2);
+    wait_for(TIMEOUT, || status().0.then_some(())).expect("a clean status");
 }

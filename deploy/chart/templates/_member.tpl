@@ -1,6 +1,12 @@
 {{/* The template of the members' pods. Every change of it restarts them. */}}
 {{- define "postgres-r.member" -}}
 {{- $backups := .Values.backups | default dict -}}
+{{- /* Volumes may tie the pods of a running release to one node. */ -}}
+{{- $nodes := "DoNotSchedule" -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name -}}
+{{- range dig "spec" "template" "spec" "topologySpreadConstraints" list $running -}}
+{{- if eq .topologyKey "kubernetes.io/hostname" }}{{ $nodes = .whenUnsatisfiable }}{{ end -}}
+{{- end -}}
 metadata:
   labels: {{- include "postgres-r.labels" . | nindent 4 }}
   annotations:
@@ -13,9 +19,14 @@ metadata:
 spec:
   {{- include "postgres-r.pod" . | nindent 2 }}
   terminationGracePeriodSeconds: 300
-  {{- with .Values.affinity }}
-  affinity: {{ toJson . }}
+  {{- with .Values.serviceAccountName }}
+  serviceAccountName: {{ quote . }}
   {{- end }}
+  {{- /* The scheduler ignores all soft constraints below on a node without a zone. */}}
+  {{- $others := dict "matchLabels" (include "postgres-r.labels" . | fromYaml) }}
+  {{- $apart := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $others) }}
+  {{- $own := dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $apart)) }}
+  affinity: {{ mergeOverwrite $own (deepCopy (.Values.affinity | default dict)) | toJson }}
   {{- with .Values.priorityClassName }}
   priorityClassName: {{ quote . }}
   {{- end }}
@@ -27,7 +38,8 @@ spec:
         matchLabels: {{- include "postgres-r.labels" . | nindent 10 }}
     - topologyKey: kubernetes.io/hostname
       maxSkew: 1
-      whenUnsatisfiable: {{ .Values.spread.nodes }}
+      whenUnsatisfiable: {{ .Values.spread.nodes | default $nodes }}
+      nodeTaintsPolicy: Honor
       labelSelector:
         matchLabels: {{- include "postgres-r.labels" . | nindent 10 }}
   containers:
@@ -50,6 +62,7 @@ spec:
         - {name: PGR_SECRET_FILE, value: /etc/postgres-r/secret}
         - {name: PGR_INIT_SCRIPTS, value: /docker-entrypoint-initdb.d}
         - {name: PGR_HEALTH, value: "0.0.0.0:8008"}
+        - {name: PGR_MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         {{- if .Values.tlsSecretName }}
         - {name: PGR_TLS_CERT_FILE, value: /etc/postgres-r-tls/tls.crt}
         - {name: PGR_TLS_KEY_FILE, value: /etc/postgres-r-tls/tls.key}
@@ -61,8 +74,9 @@ spec:
         - {name: PGR_BACKUP_DIR, value: /var/lib/pgbackrest}
         {{- end }}
         {{- range $name, $value := pick $backups "interval" "time" "retention" }}
-        {{- if $value }}
-        - {name: PGR_BACKUP_{{ upper $name }}, value: {{ quote $value }}}
+        {{- /* YAML reads a bare off as false. */}}
+        {{- if or $value (kindIs "bool" $value) }}
+        - {name: PGR_BACKUP_{{ upper $name }}, value: {{ $value | default "off" | quote }}}
         {{- end }}
         {{- end }}
         {{- range .Values.extraEnv }}

@@ -5,14 +5,15 @@
 //! order of commits at a GID until the snapshot is there. Other sessions then read tables with it,
 //! piece by piece.
 
-use crate::commands::start_stop;
 use crate::commands::stat::{Rows, null, some};
 use crate::member::{backup, row_check, site};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
 use crate::pg::xact_log::LOG;
-use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction, tuple, xact_log};
+use crate::pg::{
+    backend, copy, locks, query, relation, sequence, shmem, sys, transaction, tuple, xact_log,
+};
 use crate::process::wait::Wait;
 use crate::process::{channel, configuration, databases};
 use pgr_core::codec::Codec;
@@ -42,7 +43,7 @@ const RELATIONS: &str = "SELECT string_agg(oid::text, ' ') FROM pg_class
     WHERE relkind IN ('r', 'm', 'S') AND relpersistence <> 't' AND oid >= 12000";
 
 fn check_superuser() -> Result<()> {
-    if start_stop::is_superuser() {
+    if backend::is_superuser() {
         return Ok(());
     }
     let message = "permission denied to copy a replicated database";

@@ -526,6 +526,8 @@ pub struct Stats {
     pub passive: Option<PassiveStats>,
     /// Last GID of the order that was delivered here.
     pub last_ordered: Gid,
+    /// Its time, as a `TimestampTz`; 0 if it has none.
+    pub last_commit_time: i64,
     /// Number of the messages of the order that were delivered here.
     pub delivered: u64,
     /// Number of changesets in the queue and in helpers.

@@ -323,6 +323,12 @@ impl Replicated {
         Ok(verdict)
     }
 
+    /// The time of the last commit; 0 if there is none.
+    #[must_use]
+    pub fn last_time(&self) -> i64 {
+        self.last_time
+    }
+
     /// Gives a changeset that has passed the time of its commit.
     pub fn commit_time(&mut self, header: &Header) -> i64 {
         if header.flags & FLAG_RISING_TIME == 0 {

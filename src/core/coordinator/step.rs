@@ -174,6 +174,7 @@ impl Coordinator {
             failure: self.failure.clone(),
             passive: self.passive_stats(),
             last_ordered: self.replicated.last_gid(),
+            last_commit_time: self.replicated.last_time(),
             delivered: self.replicated.seq,
             apply_queue: self.dispatch.len(),
             apply_queue_bytes: self.dispatch.bytes(),

@@ -18,7 +18,7 @@ use crate::shmem::health::HealthRow;
 use crate::shmem::leases::NoLease;
 use crate::shmem::members::{MemberRow, OpenRow};
 use bytes::Bytes;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{self, Relaxed};
 use std::time::Duration;
 
 /// A new member that nobody has reached after this time says so.
@@ -277,6 +277,8 @@ impl Supervisor {
     fn report(&mut self, at: &Situation, reports: &Reports) {
         let (stats, count) = (at.stats, |n| u32::try_from(n).unwrap_or(u32::MAX));
         reports.ordered_gid.store(stats.last_ordered.0, Relaxed);
+        let last_time = stats.last_commit_time.try_into().unwrap_or(0);
+        reports.last_commit_time.store(last_time, Relaxed);
         reports.flushed_gid.store(at.flushed.0, Relaxed);
         reports
             .changeset_kb
@@ -382,6 +384,14 @@ impl Supervisor {
             .set(monitor.pace(at.lag_bound, at.stats.passed, &voters, at.now));
         let bounds = monitor.time_bounds(self.members.len(), at.now);
         reports.time_bounds.set(bounds);
+        (reports.seconded_time).set(monitor.seconded_time(self.members.len(), at.now));
+        let is_compared = |id: &MemberId| monitor.has_compared_clocks(*id);
+        if self.members.len() == 1
+            || bounds.high != i64::MAX
+            || !peers.is_empty() && peers.iter().all(is_compared)
+        {
+            reports.has_compared_clocks.store(1, Ordering::Release);
+        }
         let lowest = monitor
             .max_prepared()
             .map_or(0, |max| max.saturating_add(1));
@@ -398,6 +408,8 @@ impl Supervisor {
                 lag: health.lag,
                 round_trip: health.round_trip,
                 flush: health.vitals.and_then(|v| v.flush),
+                clock_ahead: monitor.clock_ahead(m.id, at.now),
+                secrets: health.vitals.and_then(|v| v.secrets),
             }
         };
         reports

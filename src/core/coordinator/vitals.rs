@@ -143,6 +143,31 @@ impl Monitor {
     /// What time it can be, in a group of so many `members`.
     #[must_use]
     pub fn time_bounds(&self, members: usize, now: Time) -> Bounds {
+        clocks::agreed(self.readings(), members, now)
+    }
+
+    /// The same by as many other clocks as make a majority with this member's.
+    #[must_use]
+    pub fn seconded_time(&self, members: usize, now: Time) -> Bounds {
+        clocks::shared_by(members / 2, self.readings(), now)
+    }
+
+    /// Whether this member can tell how far its clock is from that of another one, or never will.
+    #[must_use]
+    pub fn has_compared_clocks(&self, member: MemberId) -> bool {
+        let is_measured = |reading: clocks::Reading| reading.delay_max.is_some();
+        (self.heard.get(&member)).is_some_and(|peer| peer.clock.is_none_or(is_measured))
+    }
+
+    /// How far the clock of a member, which may be down, is at least ahead of this one's.
+    #[must_use]
+    pub fn clock_ahead(&self, member: MemberId, now: Time) -> Option<Duration> {
+        let reading = self.heard.get(&member)?.clock?;
+        Some(reading.ahead_of(self.own.clock?, now))
+    }
+
+    /// One reading of each other member's clock.
+    fn readings(&self) -> impl Iterator<Item = clocks::Reading> {
         let direct = self
             .heard
             .iter()
@@ -157,7 +182,7 @@ impl Monitor {
         let mut readings = BTreeMap::new();
         readings.extend(all);
         readings.remove(&self.me);
-        clocks::agreed(readings.into_values(), members, now)
+        readings.into_values()
     }
 
     /// Begins an incarnation.

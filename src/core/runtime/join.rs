@@ -224,7 +224,10 @@ pub fn answers(site: &Site, address: &str, group: GroupId) -> bool {
         Err(Ask::Stopped) => false,
         Err(Ask::Failed(e)) => {
             let why = e.get_ref().and_then(|e| e.downcast_ref::<AuthError>());
-            matches!(why, Some(AuthError::Secret | AuthError::Refused))
+            matches!(
+                why,
+                Some(AuthError::Secret | AuthError::Refused | AuthError::Dates)
+            )
         }
     }
 }

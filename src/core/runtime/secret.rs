@@ -10,7 +10,7 @@ use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Reason why the secret can't be used.
 #[derive(Debug)]
@@ -112,6 +112,35 @@ fn secret(digits: &[u8]) -> Option<Secret> {
 /// Creates a new secret and makes it durable. The file must not exist yet.
 pub fn create(path: &Path) -> Result<(), SecretError> {
     store(path, &[random().map_err(SecretError::Io)?])
+}
+
+/// The file with the former secret of a change that has not ended; see
+/// [`crate::gcs::egcs::rotation`]. No base backup has it.
+fn former_file(data: &Path) -> PathBuf {
+    data.join("pgsql_tmp.former_secret")
+}
+
+/// That secret, if a data directory has one.
+#[must_use]
+pub fn load_former(data: &Path) -> Option<Secret> {
+    load(&former_file(data)).ok()?.first().copied()
+}
+
+/// Replaces that secret in one step, or removes it.
+pub fn store_former(data: &Path, former: Option<Secret>) -> Result<(), SecretError> {
+    let (file, remove) = (
+        former_file(data),
+        |file: &Path| match std::fs::remove_file(file) {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(SecretError::Io(e)),
+            _ => Ok(()),
+        },
+    );
+    let Some(former) = former else {
+        return remove(&file);
+    };
+    let temporary = file.with_added_extension("new");
+    remove(&temporary).and_then(|()| store(&temporary, &[former]))?;
+    std::fs::rename(temporary, file).map_err(SecretError::Io)
 }
 
 /// A new secret.

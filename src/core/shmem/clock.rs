@@ -5,13 +5,14 @@ use nix::time::ClockId;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The monotonic clock. It is the same for all processes.
+/// The monotonic clock. It is the same for all processes. It goes on while the machine sleeps, as
+/// the clocks of other members do, whose readings are kept as distances from it.
 #[must_use]
 pub fn now_us() -> u64 {
-    (ClockId::CLOCK_MONOTONIC.now()).map_or(0, |now| Duration::from(now).as_micros() as u64)
+    since_boot().as_micros() as u64
 }
 
-/// The clock of leases. It goes on while the machine sleeps.
+/// The same clock, to the nanosecond.
 ///
 /// # Panics
 /// If the kernel has none. Linux has had it since 2.6.39.

@@ -212,6 +212,12 @@ pub struct Reports {
     pub runs_singletons: AtomicU32,
     /// What time it can be, by the clocks of the other members.
     pub time_bounds: super::clock::SharedBounds,
+    /// The same by as many of them as make a majority with this member.
+    pub seconded_time: super::clock::SharedBounds,
+    /// 1 once this server has compared its clock with those of the members that it reaches.
+    pub has_compared_clocks: AtomicU32,
+    /// The time of the last commit that was ordered, as a `TimestampTz`; 0 if there is none.
+    pub last_commit_time: AtomicU64,
     /// Slot + 1 of the coordinator, 0 while none runs (release).
     pub coordinator_slot: AtomicU32,
     /// What is wrong with the engine while the member goes on; empty if nothing is.
@@ -319,6 +325,10 @@ pub struct Sessions {
     pub cancels: Cancels,
     /// The statement that changes the engine.
     pub swap: SwapRequest,
+    /// The time of the last commit of any process here, as a `TimestampTz`; 0 if there is none.
+    pub last_commit_time: AtomicU64,
+    /// The number of sessions that have asked all others to end.
+    pub enders: AtomicU32,
 }
 
 /// How processes wake the coordinator.

@@ -3,6 +3,7 @@
 use super::members::Words;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::gcs::Retention;
+use crate::gcs::egcs::rotation::Fingerprints;
 use crate::group_state::GroupState;
 use crate::ids::MemberId;
 use crate::limits::MEMBERS_MAX;
@@ -94,9 +95,13 @@ pub struct HealthRow {
     pub round_trip: Option<Duration>,
     /// The time of a flush of its group log.
     pub flush: Option<Duration>,
+    /// How far its clock is at least ahead of this member's.
+    pub clock_ahead: Option<Duration>,
+    /// Its secrets.
+    pub secrets: Option<Fingerprints>,
 }
 
-const ROW_WORDS: usize = 9;
+const ROW_WORDS: usize = 13;
 
 /// The rows. One writer.
 #[repr(C)]
@@ -108,6 +113,7 @@ impl HealthTable {
     pub fn set(&self, rows: &[HealthRow]) {
         let micros = |time: Option<Duration>| time.map(|time| time.as_micros() as u64);
         let words = rows.iter().flat_map(|row| {
+            let secrets = row.secrets.map(Fingerprints::words);
             [
                 Some(row.id.into()),
                 Some(row.is_leader.into()),
@@ -118,6 +124,10 @@ impl HealthTable {
                 micros(row.lag),
                 micros(row.round_trip),
                 micros(row.flush),
+                micros(row.clock_ahead),
+                secrets.map(|words| words[0]),
+                secrets.map(|words| words[1]),
+                secrets.map(|words| words[2]),
             ]
         });
         let words = words.map(|word| word.map_or(0, |word| word.saturating_add(1)));
@@ -138,6 +148,8 @@ impl HealthTable {
             lag,
             round_trip,
             flush,
+            clock_ahead,
+            ref secrets @ ..,
         ]: &[Option<u64>; ROW_WORDS]| {
             Some(HealthRow {
                 id: id? as u16,
@@ -149,6 +161,9 @@ impl HealthTable {
                 lag: lag.map(Duration::from_micros),
                 round_trip: round_trip.map(Duration::from_micros),
                 flush: flush.map(Duration::from_micros),
+                clock_ahead: clock_ahead.map(Duration::from_micros),
+                secrets: secrets[0]
+                    .map(|_| Fingerprints::of_words(secrets.map(Option::unwrap_or_default))),
             })
         };
         words.as_chunks().0.iter().filter_map(row).collect()

@@ -145,7 +145,33 @@ struct Function {
     since: Release,
 }
 
-const FUNCTIONS: [Function; 16] = [
+const FUNCTIONS: [Function; 20] = [
+    Function {
+        name: "pg_replication_now",
+        arguments: "",
+        rest: "RETURNS timestamptz STRICT VOLATILE PARALLEL RESTRICTED",
+        since: Release::V0_6,
+    },
+    Function {
+        name: "pg_replication_end_sessions",
+        arguments: "",
+        rest: "RETURNS void STRICT VOLATILE",
+        since: Release::V0_6,
+    },
+    Function {
+        name: "pg_stat_get_replication_clock",
+        arguments: "",
+        rest: "RETURNS TABLE (group_time timestamptz, majority_time timestamptz,
+            last_commit_time timestamptz) VOLATILE PARALLEL RESTRICTED ROWS 1",
+        since: Release::V0_6,
+    },
+    Function {
+        name: "pg_stat_get_replication_secrets",
+        arguments: "",
+        rest: "RETURNS TABLE (member_id int4, configured text, in_use text, is_accepted bool)
+            VOLATILE PARALLEL RESTRICTED ROWS 3",
+        since: Release::V0_6,
+    },
     Function {
         name: "pg_stat_get_replication_leases",
         arguments: "",

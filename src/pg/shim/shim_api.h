@@ -675,6 +675,9 @@ extern int	pgr_shim_rows_add(FunctionCallInfo fcinfo, void *state, const char *c
 extern int	pgr_shim_append(StringInfo to, const char *bytes, int length, ErrorData **edata);
 extern int	pgr_shim_set_default_read_only(bool on, ErrorData **edata);
 
+/* shim_drain.c */
+extern void pgr_shim_wake_sessions(void);
+
 /* shim_session.c */
 extern int	pgr_shim_emit_message(const char *prefix, const char *content, Size size,
 								  ErrorData **edata);
@@ -1070,6 +1073,7 @@ typedef struct PgrEndRecord
 
 extern bool pgr_shim_is_recovery_paused(void);
 extern bool pgr_shim_may_merge_commits(void);
+extern int	pgr_shim_mark_commit(uint64 gid, TimestampTz time, ErrorData **edata);
 extern const char *pgr_shim_time_text(TimestampTz time);
 
 /* shim_xact_log.c */

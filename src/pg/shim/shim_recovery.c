@@ -6,7 +6,10 @@
 
 #include "access/commit_ts.h"
 #include "access/xlog.h"
+#include "access/xlog_internal.h"
+#include "access/xloginsert.h"
 #include "access/xlogrecovery.h"
+#include "catalog/pg_control.h"
 #include "replication/postgres_r_times.h"
 #include "replication/slot.h"
 #include "utils/guc.h"
@@ -77,6 +80,56 @@ pgr_stops_before(XLogReaderState *record, bool stops)
 	PgrEndRecord found = describe(record);
 
 	return pgr_passes_target(&wanted, &found, stops);
+}
+
+/* A mark is a restore point with this name, which other releases pass over. */
+#define MARK_PREFIX "postgres_r: before GID "
+
+static void
+write_mark(uint64 gid, TimestampTz time)
+{
+	xl_restore_point mark = {.rp_time = time};
+
+	snprintf(mark.rp_name, sizeof(mark.rp_name), MARK_PREFIX UINT64_FORMAT, gid);
+	XLogBeginInsert();
+	XLogRegisterData(&mark, sizeof(mark));
+	XLogInsert(RM_XLOG_ID, XLOG_RESTORE_POINT);
+}
+
+int
+pgr_shim_mark_commit(uint64 gid, TimestampTz time, ErrorData **edata)
+{
+	PGR_GUARD(edata, write_mark(gid, time));
+}
+
+bool
+pgr_stops_before_mark(XLogReaderState *record, TimestampTz *time)
+{
+	const xl_restore_point *mark = (const xl_restore_point *) XLogRecGetData(record);
+	PgrRecoveryTarget wanted = target();
+	PgrEndRecord found = {.is_in_order = true};
+
+	if (XLogRecGetRmid(record) != RM_XLOG_ID ||
+		(XLogRecGetInfo(record) & ~XLR_INFO_MASK) != XLOG_RESTORE_POINT ||
+		strncmp(mark->rp_name, MARK_PREFIX, strlen(MARK_PREFIX)) != 0)
+		return false;
+	found.gid = strtou64(mark->rp_name + strlen(MARK_PREFIX), NULL, 10);
+	found.time = found.first_time = mark->rp_time;
+	if (!pgr_passes_target(&wanted, &found, wanted.is_time &&
+						   (wanted.is_inclusive ? found.time > wanted.time : found.time >= wanted.time)))
+		return false;
+	*time = found.time;
+	ereport(LOG,
+			errmsg("recovery stopping before GID " UINT64_FORMAT ", which drops a database, time %s",
+				   found.gid, timestamptz_to_str(found.time)));
+	return true;
+}
+
+const char *
+pgr_redo_location(const char *location)
+{
+	/* An empty location stands for a folder in pg_tblspc. */
+	return GetConfigOption("pgr.trial", true, false) != NULL && ArchiveRecoveryRequested ? "" : location;
 }
 
 bool

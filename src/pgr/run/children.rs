@@ -16,7 +16,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitCode, ExitStatus};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,14 +49,17 @@ pub fn is_stopping() -> bool {
 }
 
 /// Takes the signals in a thread. No other thread may exist yet. `before_stop` returns the signal
-/// for the server.
+/// for the server. A second signal does not wait for it. Without any child, a signal ends this
+/// process with `code`.
 pub fn serve_signals(
     before_reload: impl Fn() + Send + 'static,
-    before_stop: impl Fn() -> Signal + Send + 'static,
+    before_stop: impl Fn() -> Signal + Send + Sync + 'static,
+    code: ExitCode,
 ) -> Result<()> {
     use Signal::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
     let signals = SigSet::from_iter([SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM]);
     signals.thread_block().map_err(during("blocking signals"))?;
+    let before_stop = Arc::new(before_stop);
     std::thread::spawn(move || {
         while let Ok(signal) = signals.wait() {
             match signal {
@@ -68,14 +71,14 @@ pub fn serve_signals(
                     before_reload();
                     pass_on(SIGHUP, None);
                 }
-                _ => {
-                    let to_server = match (begin_stop(), signal) {
-                        (_, SIGQUIT) => SIGQUIT,
-                        (true, _) => before_stop(),
-                        (false, _) => SIGINT,
-                    };
-                    pass_on(to_server, Some(SIGTERM));
-                }
+                _ => match (begin_stop(code), signal) {
+                    (_, SIGQUIT) => pass_on(SIGQUIT, Some(SIGTERM)),
+                    (false, _) => pass_on(SIGINT, Some(SIGTERM)),
+                    (true, _) => {
+                        let before_stop = Arc::clone(&before_stop);
+                        std::thread::spawn(move || pass_on(before_stop(), Some(SIGTERM)));
+                    }
+                },
             }
         }
     });
@@ -83,12 +86,12 @@ pub fn serve_signals(
 }
 
 /// Returns whether this is the first request.
-fn begin_stop() -> bool {
+fn begin_stop(code: ExitCode) -> bool {
     say("stopping");
     notify("STOPPING=1");
     let mut children = children();
     if children.running.is_empty() {
-        crate::console::exit(ExitCode::SUCCESS);
+        crate::console::exit(code);
     }
     !std::mem::replace(&mut children.is_stopping, true)
 }
@@ -213,7 +216,8 @@ pub struct Captured {
     pub stderr: String,
 }
 
-pub fn capture(step: &str, command: &mut Command) -> Result<Captured> {
+/// Runs a program. It is killed if it takes longer than `limit`.
+pub fn capture(step: &str, command: &mut Command, limit: Option<Duration>) -> Result<Captured> {
     let open = || {
         let file = File::from(memfd_create("output", MFdFlags::MFD_CLOEXEC)?);
         io::Result::Ok((file.try_clone()?, file))
@@ -221,7 +225,13 @@ pub fn capture(step: &str, command: &mut Command) -> Result<Captured> {
     let (to_stdout, mut stdout) = open().map_err(during(step))?;
     let (to_stderr, mut errors) = open().map_err(during(step))?;
     let command = command.stdout(to_stdout).stderr(to_stderr);
-    let (status, mut text) = (Child::start(step, command, Kind::Step)?.end(), Vec::new());
+    let child = Child::start(step, command, Kind::Step)?;
+    if let Some(limit) = limit.filter(|limit| child.end_within(*limit).is_none()) {
+        child.send(Signal::SIGKILL);
+        let why = format!("it has not ended within {} s", limit.as_secs());
+        return Err(LocalGroupError::new(step, why));
+    }
+    let (status, mut text) = (child.end(), Vec::new());
     (stdout.rewind().and_then(|()| errors.rewind()))
         .and_then(|()| errors.read_to_end(&mut text))
         .map_err(during(step))?;
@@ -234,7 +244,11 @@ pub fn capture(step: &str, command: &mut Command) -> Result<Captured> {
 
 /// Runs a program, and returns its output. If it fails, the error has its messages.
 pub fn output(step: &str, command: &mut Command) -> Result<File> {
-    let ended = capture(step, command)?;
+    checked(step, capture(step, command, None)?)
+}
+
+/// The output of a program, unless it has failed.
+pub fn checked(step: &str, ended: Captured) -> Result<File> {
     if ended.status.success() {
         return Ok(ended.stdout);
     }

@@ -5,20 +5,32 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 pub const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
-static LAST: Mutex<String> = Mutex::new(String::new());
+/// A state that lasts is told again after this time.
+const REPETITION: Duration = Duration::from_secs(60);
 
-/// Writes a line, unless it would repeat the last one.
+static LAST: Mutex<Option<(String, Instant)>> = Mutex::new(None);
+
+/// Writes a line about a state, unless it has just done so.
 pub fn say(text: &str) {
-    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    if *last != text {
-        text.clone_into(&mut last);
-        // One write, because the server shares the stream. The member outlives a lost log.
-        let _ = std::io::stderr().write_all(format!("pgr: {text}\n").as_bytes());
-        notify(&format!("STATUS={}", text.replace('\n', " ")));
+    let last = LAST.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    if last.is_none_or(|(said, at)| said != text || at.elapsed() >= REPETITION) {
+        tell(text);
     }
+}
+
+/// Writes a line about an event. Its time comes last, because programs match its beginning.
+pub fn tell(text: &str) {
+    *LAST.lock().unwrap_or_else(PoisonError::into_inner) = Some((text.into(), Instant::now()));
+    let now = time::OffsetDateTime::now_utc();
+    let (date, (hour, minute, second, milli)) = (now.date(), now.to_hms_milli());
+    let line = format!("pgr: {text} [{date} {hour:02}:{minute:02}:{second:02}.{milli:03} UTC]\n");
+    // One write, because the server shares the stream. The member outlives a lost log.
+    let _ = std::io::stderr().write_all(line.as_bytes());
+    notify(&format!("STATUS={}", text.replace('\n', " ")));
 }
 
 /// Sends a message as `sd_notify` does. Nobody needs to listen.

@@ -4,6 +4,7 @@
 //! it can be killed and repeated at any step.
 
 mod backup;
+mod backup_command;
 mod children;
 mod data;
 mod founding;
@@ -13,6 +14,7 @@ mod log;
 mod options;
 mod place;
 mod recover;
+mod requests;
 mod secret;
 mod server;
 mod steps;
@@ -20,4 +22,6 @@ mod tls;
 mod watch;
 
 pub use backup::push as archive_wal;
+pub use backup_command::run as backup;
+pub use log::tell;
 pub use steps::run;

@@ -12,12 +12,16 @@ use pgr_core::limits::GROUP_NAME_BYTES_MAX;
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Options {
     pub data: PathBuf,
     pub peers: Vec<Address>,
     pub may_form: bool,
     pub group: String,
+    /// Whether the user has given that name.
+    pub is_named: bool,
+    /// The node of Kubernetes on which it runs.
+    pub machine: Option<String>,
     pub secret: Option<SecretSource>,
     pub tls: Option<tls::CertificateFiles>,
     pub listen: Option<Address>,
@@ -37,7 +41,8 @@ impl Options {
             let text: Option<String> = given(text, variable)?;
             text.map(|text| peers::address(flag, &text)).transpose()
         };
-        let group = given(flags.group, "PGR_GROUP")?.unwrap_or_else(|| "main".into());
+        let named: Option<String> = given(flags.group, "PGR_GROUP")?;
+        let (is_named, group) = (named.is_some(), named.unwrap_or_else(|| "main".into()));
         if !(1..=GROUP_NAME_BYTES_MAX).contains(&group.len()) {
             return Err(wrong(
                 "--group",
@@ -55,6 +60,8 @@ impl Options {
             peers: peers::list(&given(flags.peers, "PGR_PEERS")?.unwrap_or_default())?,
             may_form: flags.form || is_on("PGR_FORM")? || restores,
             group,
+            is_named,
+            machine: plain("PGR_MACHINE")?,
             secret: SecretSource::of(flags.secret_file)?,
             tls: tls::CertificateFiles::of(
                 given(flags.tls_cert_file, "PGR_TLS_CERT_FILE")?,

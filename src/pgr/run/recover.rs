@@ -10,6 +10,7 @@ use super::data::{Data, STAGE};
 use super::initialize::{admit_account, finish};
 use super::log::say;
 use super::options::Options;
+use super::requests;
 use super::server::{Purpose, Server, UNRESTRAINED, with_room_for_prepared};
 use super::tls;
 use super::watch::Watch;
@@ -36,26 +37,36 @@ pub struct Recovery<'a> {
     pub watch: &'a Watch,
     /// Another place for WAL.
     pub wal: Option<&'a Path>,
+    /// Whether the data is only checked. It then stays in its folder, with all its tablespaces.
+    pub is_trial: bool,
 }
 
 impl Recovery<'_> {
-    /// Makes the data of a new group. Where one member's backup fails, another's may do.
+    /// Makes the data of a new group.
     pub fn make_first(&self, plan: &BackupPlan, source: &RestoreSource, host: &str) -> Result<()> {
-        let ways = Restore::choose(&plan.repository, &source.name, source.goal, &self.stage()?)?;
-        for (tried, way) in (1..).zip(&ways) {
-            say(&format!("restoring {way}"));
-            match self.recover(way) {
-                Err(error) if tried < ways.len() && !is_stopping() => say(&error.to_string()),
-                outcome => {
-                    outcome?;
-                    break;
-                }
-            }
-        }
+        self.restore(plan, source)?;
         self.data.unstage()?;
         tls::make_own(&self.data.path, host)?;
+        requests::note_restore(self.data, source)?;
         self.data.mark(FORMING)?;
         finish(self.data)
+    }
+
+    /// Fills the folder [`STAGE`], and says from what. Where one member's backup fails, another's
+    /// may do.
+    pub fn restore(&self, plan: &BackupPlan, source: &RestoreSource) -> Result<String> {
+        let ways = Restore::choose(&plan.repository, &source.name, source.goal, &self.stage()?)?;
+        let mut ways = ways.iter().peekable();
+        loop {
+            let way = ways.next().expect("there is one, and the last one returns");
+            say(&format!("restoring {way}"));
+            match self.recover(way) {
+                Err(error) if ways.peek().is_some() && !self.is_trial && !is_stopping() => {
+                    say(&error.to_string());
+                }
+                outcome => return outcome.map(|()| way.to_string()),
+            }
+        }
     }
 
     /// Makes the folder anew.
@@ -70,7 +81,8 @@ impl Recovery<'_> {
     fn recover(&self, way: &Restore) -> Result<()> {
         let mut options = self.options.clone();
         options.data = self.stage()?;
-        options.server.extend(way.fetch(&options.data, self.wal)?);
+        let tablespaces = self.is_trial.then(|| self.data.path.join("tablespaces"));
+        (options.server).extend(way.fetch(&options.data, self.wal, tablespaces.as_deref())?);
         forget_other_machine(&options.data).map_err(during("resetting settings"))?;
         let options = with_room_for_prepared(&options)?;
         admit_account(&options.data).map_err(during("changing pg_ident.conf"))?;

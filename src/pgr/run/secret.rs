@@ -5,6 +5,7 @@ use super::log::say;
 use crate::environment::{self, plain, wrong};
 use crate::new_member::during;
 use local_group::Result;
+use pgr_core::datadir::group_file;
 use pgr_core::gcs::egcs::secret::Secret;
 use pgr_core::gcs::options::DEFAULT_SECRET;
 use pgr_core::runtime::secret;
@@ -58,10 +59,16 @@ impl SecretSource {
 /// Replaces the server's copy in one step. Returns whether it was different.
 pub fn store(data: &Path, secrets: &[Secret]) -> Result<bool> {
     let file = data.join(DEFAULT_SECRET);
-    if secret::load(&file).is_ok_and(|stored| stored == secrets) {
+    let stored = secret::load(&file).unwrap_or_default();
+    if stored == secrets {
         return Ok(false);
     }
     let step = format!("writing {}", file.display());
+    // The server may be down. It needs its former secret until the others have the new one.
+    let former = stored.first().filter(|former| !secrets.contains(former));
+    if former.is_some() && group_file::exists(data) && secret::load_former(data).is_none() {
+        secret::store_former(data, former.copied()).map_err(during(&step))?;
+    }
     // Base backups leave out a file whose name begins like this.
     let temporary = data.join("pgsql_tmp.secret");
     if temporary.exists() {

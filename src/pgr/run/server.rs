@@ -2,12 +2,13 @@
 
 use super::children::{Child, Kind, is_stopping, output};
 use super::data::PRIVATE;
-use super::log::say;
+use super::log::{say, tell};
 use super::options::Options;
 use super::watch::Watch;
 use super::{backup, secret, tls};
 use crate::drain;
 use crate::new_member::{during, program};
+use crate::sessions::{Departure, PLANNED, UNPLANNED};
 use crate::survey::Disk;
 use crate::target::{Answer, Kept, RESTART, SUPERVISED, TargetServer};
 use crate::wait::{POLL_INTERVAL, pause_after};
@@ -25,6 +26,8 @@ use std::time::{Duration, Instant};
 const SYSTEM_SOCKETS: &str = "/var/run/postgresql";
 /// How often the user's files are read while the server runs.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// The log tells of a stop each time that it has taken so long.
+const SLOW_STOP: Duration = Duration::from_secs(20);
 /// Parts of the messages for a login that waiting does not help. libpq gives no SQLSTATE for them.
 const REFUSALS: [&str; 5] = [
     "does not exist",
@@ -73,6 +76,12 @@ pub fn setting(options: &Options, name: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&value).trim_end().into())
 }
 
+fn unarchived(data: &Path) -> usize {
+    let files = std::fs::read_dir(data.join("pg_wal/archive_status")).into_iter();
+    let is_ready = |file: &std::fs::DirEntry| file.path().extension().is_some_and(|e| e == "ready");
+    files.flatten().flatten().filter(is_ready).count()
+}
+
 /// The id of a killed postmaster, if it seems alive: nobody has reaped it yet, or a thread of ours
 /// has its id in a new container.
 fn dead_postmaster(data: &Path) -> Option<String> {
@@ -82,13 +91,23 @@ fn dead_postmaster(data: &Path) -> Option<String> {
     (is_zombie || Path::new(&format!("/proc/self/task/{pid}")).exists()).then(|| pid.to_string())
 }
 
-/// Lets the member hand over its duties. Returns the signal that stops its server.
+/// Lets the member hand over its duties, and its clients go. Returns the signal that stops its
+/// server. The shared session of `target` must last until then.
 ///
 /// That is a fast shutdown, unless the server restarts after a crash or with a new copy. It then
 /// has no clients, and a fast shutdown would wait for its recovery to notice the signal.
 pub fn prepare_stop(target: &TargetServer) -> Signal {
+    // `pgr restart` has seen the clients off before it has asked.
+    let is_planned = is_stopping() && Departure::ask(target).is_some_and(|it| it.is_drained);
     if let Err(why) = drain::before_stop(target) {
         say(&format!("stopping without a complete handover: {why}"));
+    }
+    match Departure::ask(target) {
+        Some(departure) if is_stopping() => {
+            departure.see_off(target, if is_planned { PLANNED } else { UNPLANNED }, say);
+        }
+        Some(departure) => drop(departure.end_sessions(target, UNPLANNED)),
+        None => {}
     }
     match target.entrance().map(|ready| Connection::ping(&ready)) {
         Ok(Ok(Ping::Closed | Ping::Silent)) => Signal::SIGQUIT,
@@ -119,6 +138,7 @@ impl Server {
             command.args([PRIVATE, "--archive_mode=off", "--restart_after_crash=on"]);
         } else {
             command.arg(format!("--{SUPERVISED}=on"));
+            command.args((options.machine.iter()).map(|name| format!("--pgr.machine={name}")));
             watch.store_certificates()?;
             command.args(options.tls.iter().flat_map(|_| tls::arguments()));
             if let Some(plan) = options.scheduled() {
@@ -151,7 +171,7 @@ impl Server {
         Ok(Server {
             child: Child::start("starting the server", &mut command, Kind::Server)?,
             watch: watch.clone(),
-            target: target.clone(),
+            target: target.clone().in_one_session(),
             data: options.data.clone(),
             purpose,
             is_restarting: Cell::new(false),
@@ -234,9 +254,19 @@ impl Server {
     }
 
     pub fn end(self) -> ExitStatus {
+        let mut told = Instant::now();
         loop {
             if let Some(status) = self.attend(WATCH_INTERVAL) {
                 return status;
+            }
+            if !is_stopping() && !self.is_restarting.get() {
+                told = Instant::now();
+            } else if told.elapsed() >= SLOW_STOP {
+                told = Instant::now();
+                tell(&format!(
+                    "the server has not stopped yet, and {} files of WAL wait to be archived; SIGQUIT stops it at once",
+                    unarchived(&self.data)
+                ));
             }
         }
     }

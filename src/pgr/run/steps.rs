@@ -9,6 +9,7 @@ use super::log::{notify, say};
 use super::options::Options;
 use super::place::RunAddresses;
 use super::recover::Recovery;
+use super::requests;
 use super::server::{self, Purpose, Server, UNRESTRAINED};
 use super::watch::Watch;
 use crate::arguments::Run;
@@ -82,9 +83,11 @@ pub fn run(flags: Run) -> Result<()> {
 }
 
 fn serve_signals(watch: Watch, target: TargetServer) -> Result<()> {
+    let target = target.in_one_session();
     children::serve_signals(
         move || watch.refresh_at_once(),
         move || server::prepare_stop(&target),
+        std::process::ExitCode::SUCCESS,
     )
 }
 
@@ -105,6 +108,7 @@ impl Machine {
             options.server.push(format!("--{}=on", drain::SETTING));
             Server::start(&options, &self.watch, &self.target, Purpose::Setup)?.until(has_copy)?;
             data.unmark(JOINING)?;
+            requests::check_restore(data, &options)?;
         }
         let network = self.configured()?.map(|gcs| gcs.network);
         let wants_group = !options.peers.is_empty()
@@ -168,6 +172,9 @@ impl Machine {
             !options.peers.is_empty() || options.advertise.is_some() || options.listen.is_some();
         let is_new = content == Content::Empty
             || content == Content::Ungrouped && (options.may_form || !options.peers.is_empty());
+        if content == Content::Grouped || content == Content::Ungrouped && data.has(FORMING) {
+            requests::check_restore(data, options)?;
+        }
         let mut forms = false;
         if is_new || has_place {
             if network.is_some_and(|network| network.advertised().is_none()) {
@@ -188,6 +195,9 @@ impl Machine {
             if former.is_none_or(|former| former.to_string() != gcs) {
                 auto_conf::set_gcs(&data.path, &gcs).map_err(during("setting replication_gcs"))?;
             }
+        }
+        if !(forms && content == Content::Empty && options.restore().is_none()) {
+            requests::tell_of_unused_scripts(options);
         }
         if !self.has_left() {
             self.watch.store_secret()?;
@@ -239,6 +249,7 @@ impl Machine {
                 options,
                 watch,
                 wal,
+                is_trial: false,
             };
             return recovery.make_first(plan, source, host);
         }
@@ -269,19 +280,11 @@ impl Machine {
             ));
         }
         if self.data.has("standby.signal") || !wants_group && !group_file::exists(&self.data.path) {
+            requests::tell_of_unused_flags(&self.options, None);
             return Ok("the server is ready; it is no member of a group".into());
         }
         let report = wait::online(session)?;
-        if self
-            .options
-            .restore()
-            .is_some_and(|(_, source)| source.name == report.group)
-        {
-            say(&format!(
-                "warning: group {} is still there, and a restore needs all machines empty",
-                report.group
-            ));
-        }
+        requests::tell_of_unused_flags(&self.options, Some(&report.group));
         Ok(format!(
             "member {} of group {} is {}",
             report.member_id, report.group, report.state

@@ -5,9 +5,9 @@ use local_group::libpq::{Connection, Result};
 
 /// Any role can choose its `application_name`, so only a superuser's counts.
 const TOLD: &str = r"SELECT current_setting('pgr.backups', true) = 'on', s[1], nullif(s[2], '0'), s[3],
-        now() > pg_postmaster_start_time() + '10 min'
+        now() > pg_postmaster_start_time() + '10 min', s[1] <> 'running' AND now() > state_change + '3 min'
     FROM (SELECT) one LEFT JOIN (
-        SELECT regexp_match(application_name, '^pgr backups: (\w+) last=(\d+) every=(\d+)$') s
+        SELECT regexp_match(application_name, '^pgr backups: (\w+) last=(\d+) every=(\d+)$') s, state_change
         FROM pg_stat_activity a JOIN pg_roles r ON r.oid = a.usesysid
         WHERE r.rolsuper AND application_name ^@ 'pgr backups: ' LIMIT 1) told ON true";
 
@@ -24,7 +24,7 @@ pub enum BackupState {
     Running,
     /// The member is not online, or has no data.
     Waiting,
-    /// The last attempt has failed.
+    /// The last attempt has failed, or the archive has a gap since the last backup.
     Failing,
 }
 
@@ -61,8 +61,14 @@ impl Backups {
         let mut states = [BackupState::Ok, Running, Waiting, Failing].into_iter();
         // A scheduler that has not connected for so long can't, and takes no backups.
         let silent = if row.is_true(4) { Failing } else { Unknown };
+        let told = states.find(|state| state.name() == row.get(1));
         Ok(Backups {
-            state: (states.find(|state| state.name() == row.get(1))).unwrap_or(silent),
+            // It tells its state every few seconds, unless the repository hangs.
+            state: if row.is_true(5) {
+                Failing
+            } else {
+                told.unwrap_or(silent)
+            },
             last: row.number(2),
             interval: row.number(3),
         })

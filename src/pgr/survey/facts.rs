@@ -1,8 +1,10 @@
 //! What one server says about itself. Any role may ask; what it may not see stays unknown.
 
+use super::archive::Backlog;
 use super::backups::Backups;
 use super::configuration::Configuration;
 use super::disk::Disk;
+use super::secrets::Secrets;
 use crate::report::Report;
 use crate::target::Answer;
 use local_group::libpq::{Connection, Result};
@@ -14,7 +16,9 @@ const SERVER: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([
         last_failed_time > coalesce(last_archived_time, '-infinity')
             OR (SELECT bool_and(setting = '') FROM pg_settings WHERE name IN ('archive_command', 'archive_library')),
         to_regproc('pg_stat_get_replication_failover_slots') IS NOT NULL,
-        to_regproc('pg_stat_get_replication_log') IS NOT NULL
+        to_regproc('pg_stat_get_replication_log') IS NOT NULL,
+        to_regproc('pg_stat_get_replication_clock') IS NOT NULL,
+        nullif(current_setting('pgr.machine', true), '')
     FROM pg_stat_archiver";
 
 /// WAL counts as `extended` when it is beyond `max_wal_size`.
@@ -24,6 +28,13 @@ const SLOTS: &str = "SELECT slot_name, invalidation_reason IS NOT NULL, NOT acti
 const FAILOVER_SLOTS: &str = "SELECT slot_name, state FROM pg_stat_get_replication_failover_slots() WHERE state <> 'ready' ORDER BY 1";
 
 const ABSENCE: &str = "SELECT max_absence_seconds FROM pg_stat_get_replication_log()";
+
+const COMMIT_LEAD: &str =
+    "SELECT extract(epoch FROM last_commit_time - group_time) FROM pg_stat_get_replication_clock()";
+
+const IS_FULL: &str = "SELECT count(*) >= current_setting('max_connections')::int
+        - current_setting('superuser_reserved_connections')::int - current_setting('reserved_connections')::int
+    FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
 
 #[derive(Default)]
 pub struct Facts {
@@ -36,7 +47,15 @@ pub struct Facts {
     /// The result of a login over TCP, if the facts came another way and that was tried.
     pub login: Option<Answer<()>>,
     pub archiving: Archiving,
+    pub backlog: Option<Backlog>,
     pub backups: Backups,
+    pub secrets: Secrets,
+    /// Whether only roles with reserved connections get in.
+    pub is_full: bool,
+    /// The node of Kubernetes on which it runs.
+    pub machine: Option<String>,
+    /// By how many seconds the time of the last commit is ahead of its clock.
+    pub commit_lead: Option<f64>,
     pub disk: Option<Disk>,
     /// How many seconds of the group log it keeps for a member that is away, at the present rate.
     pub max_absence: Option<f64>,
@@ -51,7 +70,7 @@ pub enum Archiving {
     #[default]
     Off,
     On,
-    /// The last attempt has failed, or WAL piles up for lack of a command.
+    /// The last attempt has failed, or WAL piles up.
     Failing,
 }
 
@@ -62,6 +81,17 @@ pub(super) fn admits(error: &str) -> Option<bool> {
         (false, false) => None,
         (asks, _) => Some(asks),
     }
+}
+
+/// Whether a member that is connected to its group has turned away a client, whoever that was.
+pub(super) fn turns_away(error: &str) -> bool {
+    let signs = [
+        "too many clients",
+        "remaining connection slots",
+        "the database system is",
+        "it does not answer",
+    ];
+    signs.iter().any(|sign| error.contains(sign))
 }
 
 impl Archiving {
@@ -115,14 +145,25 @@ impl Facts {
             );
         }
         let absence = row.is_true(5).then(|| server.query_opt(ABSENCE));
+        let lead = row.is_true(6).then(|| server.query_opt(COMMIT_LEAD));
+        let backlog = Backlog::ask(server)?;
+        server.hide_other_members()?;
         Ok(Facts {
+            backlog,
+            secrets: Secrets::ask(server)?,
+            is_full: server.query_one(IS_FULL)?.is_true(0),
+            machine: row.get(7).map(Into::into),
+            commit_lead: lead.transpose()?.flatten().and_then(|row| row.number(0)),
             max_absence: absence.transpose()?.flatten().and_then(|row| row.number(0)),
             release: row.text(0).into(),
             system_id: row.text(1).into(),
             configuration: Configuration::ask(server)?,
             is_witness,
             login: None,
-            archiving: match (row.is_true(2), row.is_true(3)) {
+            archiving: match (
+                row.is_true(2),
+                row.is_true(3) || backlog.is_some_and(Backlog::is_stuck),
+            ) {
                 (false, _) => Archiving::Off,
                 (true, false) => Archiving::On,
                 (true, true) => Archiving::Failing,

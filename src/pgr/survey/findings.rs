@@ -1,12 +1,15 @@
 //! What is wrong by the members' answers. This does no I/O.
 
 use super::Survey;
+use super::archive::Backlog;
+use super::backups::BackupState;
 use super::configuration::{Kind, Rules};
-use super::facts::{Archiving, Facts, admits};
+use super::facts::{Archiving, Facts, admits, turns_away};
 use std::collections::BTreeSet;
 
-/// Two clocks may be this far apart.
-const CLOCK_SECONDS_MAX: f64 = 5.0;
+/// Two clocks may be this far apart. Beyond that, `now()` misleads those who choose a restore's
+/// target by it.
+const CLOCK_SECONDS_MAX: f64 = 2.0;
 /// A disk is nearly full if it has less than both of these free.
 const FREE_PERCENT_MIN: u64 = 5;
 const FREE_BYTES_MIN: u64 = 2 << 30;
@@ -28,9 +31,13 @@ impl Survey {
                 Ok(facts) => found.add_member(*id, facts),
                 Err(why) => {
                     let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
-                    (found.notes).push(format!(
-                        "member {id} is not compared with the others: {why}"
-                    ));
+                    match turns_away(&why) {
+                        true => (found.problems)
+                            .push(format!("member {id} lets no new client in: {why}")),
+                        false => (found.notes).push(format!(
+                            "member {id} is not compared with the others: {why}"
+                        )),
+                    }
                 }
             }
         }
@@ -40,6 +47,10 @@ impl Survey {
             .notes
             .extend(difference("their release", &releases, true));
         found.add_clocks(&all);
+        found.add_commit_times(&all);
+        found.add_machines(&all, self.0.len());
+        found.add_backups(&all, self.0.len());
+        (found.problems).extend(all.iter().find_map(|(_, facts)| facts.secrets.problem()));
         let with_data = Vec::from_iter(all.into_iter().filter(|(_, facts)| !facts.is_witness));
         found.add_settings(&with_data);
         found.add_rules(&with_data, "pg_hba.conf", |rules| &rules.hba);
@@ -111,7 +122,12 @@ impl Findings {
             ));
         }
         if facts.archiving == Archiving::Failing {
-            problems.push("fails to archive its WAL".into());
+            let backlog = facts.backlog.and_then(Backlog::describe);
+            let backlog = backlog.map(|text| format!(": {text}")).unwrap_or_default();
+            problems.push(format!("fails to archive its WAL{backlog}"));
+        }
+        if facts.is_full {
+            problems.push("lets no new client in: max_connections is used up".into());
         }
         problems.extend(facts.backups.problem(facts.clock.time));
         if let Some(disk) = facts.disk
@@ -152,6 +168,46 @@ impl Findings {
             (self.problems).push(format!(
                 "the clock of member {fast} is {seconds:.0} s ahead of that of member {slow}"
             ));
+        }
+    }
+
+    /// Times never fall. So they stay ahead when the clock that has moved them is mended.
+    fn add_commit_times(&mut self, all: &[(u16, &Facts)]) {
+        let leads = all.iter().filter_map(|(_, facts)| facts.commit_lead);
+        if let Some(lead) = leads
+            .reduce(f64::min)
+            .filter(|lead| *lead > CLOCK_SECONDS_MAX)
+        {
+            let lead = super::span(lead);
+            self.problems.push(format!(
+                "commit times are {lead} ahead of the clocks; until these have caught up, restore to a GID or to pg_replication_now()"
+            ));
+        }
+    }
+
+    fn add_machines(&mut self, all: &[(u16, &Facts)], members: usize) {
+        let machines = all
+            .iter()
+            .filter_map(|(id, f)| Some((*id, f.machine.as_ref()?)));
+        for (machine, there) in camps(machines) {
+            if there.len() > 1 && 2 * there.len() >= members {
+                let there = there.join(", ");
+                self.notes.push(format!(
+                    "members {there} run on the node {machine}, whose loss would stop the group"
+                ));
+            }
+        }
+    }
+
+    /// A member's first backup is no trouble if another member has one.
+    fn add_backups(&mut self, all: &[(u16, &Facts)], members: usize) {
+        let backups = || all.iter().map(|(_, facts)| facts.backups);
+        if all.len() == members
+            && backups().any(|one| one.state != BackupState::Off)
+            && backups().all(|one| one.last.is_none() && one.state != BackupState::Failing)
+        {
+            let news = "the group can't be restored, because no member has finished a backup yet";
+            self.problems.push(news.into());
         }
     }
 
@@ -239,7 +295,7 @@ mod tests {
             ..Facts::default()
         };
         assert!(
-            findings([with(900.0, 0.0), with(904.0, 0.0)])
+            findings([with(900.0, 0.0), with(901.5, 0.0)])
                 .problems
                 .is_empty()
         );
@@ -251,6 +307,29 @@ mod tests {
         assert_eq!(
             findings([with(0.0, 0.0), with(-60.0, 1.0)]).problems,
             ["the clock of member 1 is 59 s ahead of that of member 2"]
+        );
+    }
+
+    #[test]
+    fn commit_times_are_ahead_only_if_they_are_so_for_all_clocks() {
+        let with = |lead| Facts {
+            commit_lead: Some(lead),
+            ..Facts::default()
+        };
+        assert!(findings([with(3600.0), with(-1.0)]).problems.is_empty());
+        let problems = findings([with(3600.0), with(3601.0)]).problems;
+        assert!(problems[0].starts_with("commit times are 60 min ahead"));
+    }
+
+    #[test]
+    fn members_on_one_node_are_named() {
+        let on = |node: &str| Facts {
+            machine: Some(node.into()),
+            ..Facts::default()
+        };
+        assert!(findings([on("a"), on("b")]).notes.is_empty());
+        assert!(
+            findings([on("a"), on("a")]).notes[0].starts_with("members 1, 2 run on the node a")
         );
     }
 

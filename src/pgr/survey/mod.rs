@@ -1,17 +1,21 @@
 //! What each member knows only of itself: its configuration, its disk and its clock. The group does
 //! not pass these on, so `pgr` asks every member, and compares the answers.
 
+mod archive;
 mod backups;
 mod configuration;
 mod disk;
 mod facts;
 mod findings;
+mod secrets;
 
-pub use backups::BackupState;
+pub use archive::Backlog;
+pub use backups::{BackupState, Backups};
 pub use configuration::Configuration;
 pub use disk::Disk;
 pub use facts::{Archiving, Facts};
 pub use findings::Findings;
+pub use secrets::Secrets;
 
 use crate::members::Ways;
 use crate::report::{Report, cell};
@@ -63,7 +67,10 @@ impl Survey {
                 id.to_string(),
                 facts.release.clone(),
                 if is_pending { "pending" } else { "no" }.into(),
-                facts.archiving.name().into(),
+                match facts.backlog.map_or(0, |backlog| backlog.files) {
+                    0 => facts.archiving.name().into(),
+                    files => format!("{} ({files} waiting)", facts.archiving.name()),
+                },
                 facts.backups.cell(facts.clock.time),
                 cell(facts.disk),
                 // Adding zero turns -0.0 into 0.0.
@@ -90,6 +97,8 @@ impl Survey {
             "release": facts.map(|f| &f.release),
             "pending_restart": facts.map(|f| &f.configuration.pending_restart),
             "archiving": facts.map(|f| f.archiving.name()),
+            "archive_backlog": facts.and_then(|f| f.backlog).map(|backlog| backlog.files),
+            "secret": facts.and_then(|f| f.secrets.in_use(id)),
             "backups": facts.and_then(|f| f.backups.state.name()),
             "last_backup_timestamp": facts.and_then(|f| f.backups.last),
             "free_disk_bytes": facts.and_then(|f| f.disk).map(|disk| disk.free),

@@ -3,6 +3,7 @@
 
 use super::nodes::{node, nodes};
 use crate::commands::start_stop;
+use crate::pg::backend;
 use crate::pg::guard::Result;
 use crate::pg::sys;
 use crate::utility::databases::{self, Statement};
@@ -52,7 +53,7 @@ pub(super) fn run(statement: *mut sys::Node, text: &CStr, top_level: bool) -> Re
                 return two_phase::finish(
                     CStr::from_ptr(end.gid),
                     commits,
-                    start_stop::is_superuser(),
+                    backend::is_superuser(),
                 );
             }
             _ => return Ok(false),

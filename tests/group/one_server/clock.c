@@ -1,4 +1,4 @@
-/* Makes the clock of a server a day fast, by LD_PRELOAD.  PostgreSQL reads it with this function. */
+/* Makes the clock of a server AHEAD seconds fast, by LD_PRELOAD.  PostgreSQL reads it with this function. */
 #include <sys/time.h>
 #include <time.h>
 
@@ -8,7 +8,7 @@ gettimeofday(struct timeval *time, void *zone)
 	struct timespec right;
 
 	clock_gettime(CLOCK_REALTIME, &right);
-	time->tv_sec = right.tv_sec + 24 * 3600;
+	time->tv_sec = right.tv_sec + AHEAD;
 	time->tv_usec = right.tv_nsec / 1000;
 	return 0;
 }

@@ -1,7 +1,8 @@
 //! A commit has one time on all members, and a restore gives the same rows from each.
 
 use super::{number, on_each, run, text, whole};
-use local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_closely, wait_for};
+use postgres::Client;
 use std::process::Command;
 use support::archive::{self, await_archived, base_backup, restored_value};
 use support::{TIMEOUT, TestGroup};
@@ -12,6 +13,7 @@ const COUNT: &str = "SELECT count(*) FROM items";
 const RESTORED: &str =
     "SELECT count(*) + 1000 * (SELECT count(*) FROM pg_prepared_xacts) FROM items";
 const TIMES: &str = "SELECT array_agg(pg_xact_commit_timestamp(xmin) ORDER BY id) FROM items";
+const DAY: u32 = 86_400;
 
 /// Inserts each row by itself. Returns the GID of the last one, and a time after it.
 fn insert(group: &TestGroup, member: usize, ids: std::ops::Range<i32>) -> (i64, String) {
@@ -127,15 +129,15 @@ fn a_restore_refuses_a_target_among_transactions_that_were_committed_together() 
     }
 }
 
-/// Starts a member that is stopped, with a clock that is a day ahead. Returns when it has heard the
-/// clocks of so many others.
-fn start_ahead(group: &TestGroup, member: usize, others: i64) {
+/// Starts a member that is stopped, with a clock that is ahead. Returns its first session.
+pub(super) fn start_ahead(group: &TestGroup, member: usize, seconds: u32) -> Client {
     let (server, library) = (
         group.member(member).expect("member"),
         group.dir.join("clock.so"),
     );
     let source = support::checkout().join("tests/group/one_server/clock.c");
     let mut compiler = Command::new("cc");
+    compiler.arg(format!("-DAHEAD={seconds}"));
     compiler.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
     assert!(
         compiler
@@ -158,9 +160,8 @@ fn start_ahead(group: &TestGroup, member: usize, others: i64) {
             .expect("pg_ctl")
             .success()
     );
-    group.await_online(member);
-    let known = "SELECT count(round_trip_seconds) FROM pg_stat_replication_health";
-    group.await_value(server, known, others);
+    let is_open = || server.connect("app").ok();
+    wait_closely(TIMEOUT, is_open).expect("it opens")
 }
 
 #[test]
@@ -176,7 +177,7 @@ fn times_rise_with_the_order_although_a_clock_is_wrong() {
             .expect("stop")
     };
     stop(2);
-    start_ahead(&group, 2, 2);
+    run(&mut start_ahead(&group, 2, DAY), "CREATE TABLE first ()");
 
     let slot = "SELECT FROM pg_create_logical_replication_slot('s', 'test_decoding', true)";
     let mut decoders = [1, 3].map(|member| super::session(&group, member, slot));
@@ -210,8 +211,59 @@ fn times_rise_with_the_order_although_a_clock_is_wrong() {
     // Only member 1 can tell it what the clock of member 3 shows.
     stop(3);
     stop(2);
-    start_ahead(&group, 2, 1);
-    insert(&group, 2, 7..8);
+    let mut ahead = start_ahead(&group, 2, DAY);
+    run(&mut ahead, "INSERT INTO items VALUES (7)");
+    let target = "SELECT pg_replication_now() BETWEEN pg_xact_commit_timestamp(xmin) AND now() - interval '23h'
+        AND (SELECT majority_time < now() - interval '23h' FROM pg_stat_get_replication_clock())
+        FROM items WHERE id = 7";
+    assert_eq!(text(&mut ahead, target), "true");
     let is_past = "SELECT pg_xact_commit_timestamp(xmin) < now() + '1min' FROM items WHERE id = 7";
     assert_eq!(text(&mut group.client(1), is_past), "true");
+}
+
+#[test]
+fn the_status_names_commit_times_that_have_run_ahead() {
+    let group = whole("times-ahead", 2, "", ITEMS);
+    let second = &group.servers[1];
+    second.stop(StopMode::Fast).expect("stop");
+    run(
+        &mut start_ahead(&group, 2, DAY),
+        "INSERT INTO items VALUES (1)",
+    );
+    second.stop(StopMode::Fast).expect("stop");
+    group.start(2);
+    let is_covered = "pg_replication_now() > now() + '23h'";
+    assert_eq!(text(&mut group.client(1), is_covered), "true");
+    let (is_sound, said) = crate::pgr_command::pgr(&group, &["status", "-D", "."], &[]);
+    assert!(
+        !is_sound && said.contains("commit times are 23 h ahead"),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_restore_to_just_before_the_drop_of_a_database_has_it() {
+    let group = whole("times-drop", 3, archive::SETTINGS, ITEMS);
+    group.execute(1, "CREATE DATABASE shop");
+    run(
+        &mut super::connect(&group, 1, "shop"),
+        "CREATE TABLE items AS SELECT 1",
+    );
+    let server = group.member(3).expect("member");
+    let (gid, _) = insert(&group, 3, 0..1);
+    base_backup(server, "backup", &[]).expect("a backup");
+    let time = text(&mut group.client(3), "pg_replication_now()");
+    group.execute(1, "DROP DATABASE shop");
+    insert(&group, 3, 1..2);
+    await_archived(server);
+    for target in [format!("time = '{time}'"), format!("gid = {gid}")] {
+        let settings = format!(
+            "recovery_target_{target}\nrecovery_target_timeline = current\nrecovery_target_action = promote"
+        );
+        assert_eq!(
+            restored_value(server, "backup", &settings, "shop", COUNT),
+            1,
+            "{target}"
+        );
+    }
 }

@@ -287,3 +287,27 @@ fn a_launched_scheduler_runs_once_wherever_its_extension_was_created() {
         server.stop(StopMode::Fast).expect("stop");
     }
 }
+
+#[test]
+fn a_scheduler_repeats_no_time_that_a_faster_clock_has_shown() {
+    let (group, mut client) = with_jobs("launchers-clock");
+    run(
+        &mut client,
+        "ALTER TABLE runs ADD at timestamptz DEFAULT clock_timestamp()",
+    );
+    let fast = &group.servers[2];
+    fast.stop(StopMode::Fast).expect("stop");
+    super::commit_times::start_ahead(&group, 3, 4);
+    for member in [1, 2] {
+        drain(&group, member, "on");
+    }
+    await_any(&mut client, &format!("(({NEWEST}) = {})::int4", fast.port));
+    let since = number(&mut client, "SELECT max(nth) FROM runs");
+    drain(&group, 1, "off");
+    drain(&group, 3, "on");
+    next_place(&group, &mut client, fast.port);
+    let fall = format!(
+        "SELECT max(earlier - at) < '1s' FROM (SELECT at, lag(at) OVER (ORDER BY nth) AS earlier FROM runs WHERE nth >= {since}) r"
+    );
+    assert_eq!(text(&mut client, &fall), "true");
+}

@@ -8,6 +8,7 @@ mod commit_times;
 mod contexts;
 mod ctids;
 mod databases;
+mod drains;
 mod endings;
 mod equal_databases;
 mod failover_consumers;

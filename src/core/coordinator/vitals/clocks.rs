@@ -67,6 +67,12 @@ impl Reading {
         })
     }
 
+    /// How far that clock is at least ahead of one that shows `own`.
+    pub fn ahead_of(self, own: i64, now: Time) -> Time {
+        let least = self.bounds(now).low.saturating_add(micros(now));
+        Time::from_micros(least.saturating_sub(own).try_into().unwrap_or(0))
+    }
+
     fn bounds(self, now: Time) -> Bounds {
         let drift = micros(now.saturating_sub(self.at)) / DRIFT_DIVISOR;
         let offset = self.shown.saturating_sub(micros(self.at));
@@ -82,13 +88,22 @@ impl Reading {
 
 /// The bounds on which a majority of `members` agrees without this one.
 pub(super) fn agreed(others: impl Iterator<Item = Reading>, members: usize, now: Time) -> Bounds {
+    shared_by(members / 2 + 1, others, now)
+}
+
+/// The bounds on which `count` of these clocks agree. With none, any time counts as reached.
+pub(super) fn shared_by(count: usize, others: impl Iterator<Item = Reading>, now: Time) -> Bounds {
+    let Some(place) = count.checked_sub(1) else {
+        let (low, high) = (i64::MAX, i64::MAX);
+        return Bounds { low, high };
+    };
     let bounds = others.map(|reading| reading.bounds(now));
     let (mut lows, mut highs): (Vec<i64>, Vec<i64>) = bounds.map(|b| (b.low, b.high)).unzip();
     lows.sort_unstable_by(|a, b| b.cmp(a));
     highs.sort_unstable();
     Bounds {
-        low: lows.get(members / 2).copied().unwrap_or(i64::MIN),
-        high: highs.get(members / 2).copied().unwrap_or(i64::MAX),
+        low: lows.get(place).copied().unwrap_or(i64::MIN),
+        high: highs.get(place).copied().unwrap_or(i64::MAX),
     }
 }
 
@@ -123,6 +138,23 @@ mod tests {
     #[test]
     fn two_members_cannot_tell_who_is_right() {
         assert_eq!(time_with(HOUR, &[0], 2), HOUR);
+    }
+
+    #[test]
+    fn no_single_clock_shows_that_a_time_is_reached() {
+        let (at, delay_max) = (Time::ZERO, Some(Time::ZERO));
+        let reached = |count, others: &[i64]| {
+            let reading = |shown: &i64| Reading {
+                shown: *shown,
+                at,
+                delay_max,
+            };
+            shared_by(count, others.iter().map(reading), at).low
+        };
+        assert_eq!(reached(0, &[]), i64::MAX);
+        assert_eq!(reached(1, &[]), i64::MIN);
+        assert_eq!(reached(1, &[RIGHT]), RIGHT);
+        assert_eq!(reached(2, &[RIGHT + HOUR, RIGHT, 0]), RIGHT);
     }
 
     #[test]

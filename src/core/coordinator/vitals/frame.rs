@@ -7,6 +7,7 @@ use super::progress::Position;
 use super::promise_times::Tally;
 use crate::codec::{Codec, fields, variants};
 use crate::gcs::egcs::kind::ByLibrary;
+use crate::gcs::egcs::rotation::Fingerprints;
 use crate::gcs::side::Side;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
@@ -79,6 +80,8 @@ pub struct Vitals {
     pub copy: Option<Gid>,
     /// Whether it wants a read lease.
     pub lease: LeaseWish,
+    /// The secrets that it uses and accepts.
+    pub secrets: Option<Fingerprints>,
 }
 
 impl Vitals {
@@ -148,6 +151,8 @@ impl Frame {
         if let Some(delivered) = v.delivered {
             ((delivered, v.copy), v.lease).put(&mut out);
             self.links.put(&mut out);
+            let words = v.secrets.into_iter().flat_map(Fingerprints::words);
+            words.for_each(|word| word.put(&mut out));
         }
         out.into()
     }
@@ -182,6 +187,7 @@ impl Frame {
         if let Some((((delivered, copy), lease), links)) = Codec::get(rest) {
             let v = &mut frame.vitals;
             (v.delivered, v.copy, v.lease, frame.links) = (Some(delivered), copy, lease, links);
+            v.secrets = Codec::get(rest).map(|((a, b), c)| Fingerprints::of_words([a, b, c]));
         }
         Some(frame)
     }

@@ -23,10 +23,20 @@ impl Node {
         }
         self.send(id, &GREETING);
         if self.order.is_gone(id) {
-            self.send(id, &Frame::Gone);
+            self.send_gone(id);
         } else if self.other_leader() == Some(id) {
             self.outbox.rewind(0);
         }
+    }
+
+    /// Tells a server that its number was removed. If a member has its address, nobody has sent it
+    /// away: it has joined again under that number, and was put back to a snapshot since.
+    pub(super) fn send_gone(&mut self, id: MemberId) {
+        let members = self.order.members().values();
+        for frame in Vec::from_iter(members.map(|m| Frame::Occupied(m.address.clone()))) {
+            self.send(id, &frame);
+        }
+        self.send(id, &Frame::Gone);
     }
 
     pub(super) fn peer_down(&mut self, id: MemberId) {
@@ -49,7 +59,7 @@ impl Node {
         let peer = self.peers.entry(from).or_default();
         if gone {
             if !std::mem::replace(&mut peer.told, true) {
-                self.send(from, &Frame::Gone);
+                self.send_gone(from);
             }
             return;
         }
@@ -88,6 +98,14 @@ impl Node {
                 }
             }
             Frame::Stored { term, index } => self.heard_stored(from, term, index),
+            Frame::Occupied(address) => {
+                let own = self.order.members().get(&self.config.me);
+                if own.is_some_and(|own| own.address == address) {
+                    self.lose_log(format!(
+                        "member {from} knows this server under a later number: its files are older than they were"
+                    ));
+                }
+            }
             Frame::Gone => self.removed(),
             Frame::Abstain => peer.abstains = true,
             Frame::Superseded => self.lose_log(format!(

@@ -20,6 +20,7 @@ mod quorum;
 pub mod reader;
 mod ready;
 pub mod recover;
+pub mod rotation;
 pub mod secret;
 pub mod segment;
 pub mod store;

@@ -23,6 +23,8 @@ pub enum AuthError {
     Secret,
     /// The other end says that this one does not know the group's secret.
     Refused,
+    /// The certificate of one end is not valid at the time that the other's clock shows.
+    Dates,
     /// The other end's invitation has ended.
     Ended,
     /// The other end does not encrypt, but all members can do so.
@@ -48,6 +50,9 @@ impl fmt::Display for AuthError {
             }
             Self::Secret => "the other end does not know the group's secret",
             Self::Refused => "the other end has another secret",
+            Self::Dates => {
+                "a certificate has expired or is not yet valid, or the clock of one end is wrong"
+            }
             Self::Ended => "the invitation in its base backup has ended",
             Self::Plain => "the other end does not encrypt: it is of an earlier release",
             Self::TooLong => "a frame is too long",

@@ -1,7 +1,6 @@
 //! Timers: elections, and repeating what may have been lost.
 
 use super::node::{Node, RETRY_TICKS};
-use super::wire::Frame;
 use crate::ids::MemberId;
 use crate::limits::{ELECTION_TICKS, QUORUM_LOST_TICKS};
 use raft::StateRole;
@@ -94,7 +93,7 @@ impl Node {
             }
         }
         for id in silent {
-            self.send(id, &Frame::Gone);
+            self.send_gone(id);
         }
     }
 

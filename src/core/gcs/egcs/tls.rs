@@ -206,7 +206,9 @@ fn authorities(secrets: &[Secret]) -> io::Result<Vec<CertifiedIssuer<'static, Ke
 fn sign(authorities: &[CertifiedIssuer<'static, KeyPair>]) -> io::Result<(Certificate, KeyPair)> {
     let first = authorities.first().ok_or(io::ErrorKind::InvalidInput)?;
     let key = KeyPair::generate_for(&PKCS_ED25519).map_err(io::Error::other)?;
-    let params = CertificateParams::new([NAME.to_owned()]).map_err(io::Error::other)?;
+    let mut params = CertificateParams::new([NAME.to_owned()]).map_err(io::Error::other)?;
+    // A machine without a battery for its clock starts there.
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1);
     let certificate = params.signed_by(&key, first).map_err(io::Error::other)?;
     Ok((certificate, key))
 }
@@ -370,6 +372,13 @@ impl Channel {
 fn reason(error: &Error) -> AuthError {
     use AlertDescription as Alert;
     match error {
+        Error::InvalidCertificate(
+            CertificateError::NotValidYet
+            | CertificateError::NotValidYetContext { .. }
+            | CertificateError::Expired
+            | CertificateError::ExpiredContext { .. },
+        )
+        | Error::AlertReceived(Alert::CertificateExpired) => AuthError::Dates,
         Error::InvalidCertificate(_) | Error::NoCertificatesPresented => AuthError::Secret,
         Error::AlertReceived(
             Alert::UnknownCA

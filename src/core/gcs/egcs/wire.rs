@@ -62,6 +62,8 @@ pub enum Frame {
     Gone,
     /// Sent to the leader: the sender is reached at this address from now on.
     Move(String),
+    /// Comes before [`Frame::Gone`]: a member has this address. Releases before 0.6.0 drop it.
+    Occupied(String),
     /// The sender wants no vote.
     Abstain,
     /// Sent to a server whose member has had a later incarnation.
@@ -132,6 +134,10 @@ impl Frame {
                 out.push(6);
                 out.extend_from_slice(&member.0.to_le_bytes());
             }
+            Self::Occupied(address) => {
+                out.push(12);
+                put_bytes(out, address.as_bytes());
+            }
             Self::Gone => out.push(7),
             Self::Abstain => out.push(9),
             Self::Superseded => out.push(10),
@@ -179,6 +185,7 @@ impl Frame {
             7 => Self::Gone,
             8 => Self::Move(f.string(ADDRESS_BYTES_MAX)?),
             9 => Self::Abstain,
+            12 => Self::Occupied(f.string(ADDRESS_BYTES_MAX)?),
             10 => Self::Superseded,
             11 => Self::Stored {
                 term: f.get::<u64>()?,

@@ -274,6 +274,28 @@ pgr_lift_read_only(void)
 		pgr_do_lift_read_only();
 }
 
+/* Show hooks.  A new session of a draining member reports itself as read-only. */
+extern const char *pgr_show_read_only(void);
+extern const char *pgr_show_default_read_only(void);
+
+/*
+ * The number of sessions that have asked all others to end.  It points into
+ * shared memory (or to a constant, when there is none).
+ */
+extern PGDLLIMPORT volatile const uint32 *pgr_session_enders;
+extern void pgr_end_if_idle(void);
+
+/* The session reads its next command, or waits for it. */
+static inline void
+pgr_awaits_command(void)
+{
+	if (unlikely(*pgr_session_enders != 0))
+		pgr_end_if_idle();
+}
+
+/* The place of a tablespace that redo creates, given the one in its record. */
+extern const char *pgr_redo_location(const char *location);
+
 /* ---------------- state over checkpoints ---------------- */
 
 /* Before redo starts, beside StartupReplicationOrigin(). */

@@ -56,7 +56,10 @@ extern void pgr_set_recovery_target(void);
 /* Does recovery stop before this commit or abort?  "stops" is the answer by its XID and time. */
 extern bool pgr_stops_before(XLogReaderState *record, bool stops);
 
-/* Does it stop after it, because it has reached recovery_target_gid? */
+/* Does it stop before this record, as the mark of a later commit?  Then sets its time. */
+extern bool pgr_stops_before_mark(XLogReaderState *record, TimestampTz *time);
+
+/* Does it stop after a commit, because it has reached recovery_target_gid? */
 extern bool pgr_stops_after(XLogReaderState *record);
 
 #endif							/* POSTGRES_R_TIMES_H */

@@ -2,6 +2,7 @@
 //! `pgr archive-to-pgbackrest`, which looks it up for each file.
 
 use super::repository::{PROGRAM, Repository};
+use super::request;
 use super::stanza::Current;
 use crate::arguments::BackupPlace;
 use crate::console::programs;
@@ -72,6 +73,7 @@ pub fn server_arguments(repository: &Repository) -> Result<Vec<String>> {
     }
     Ok(vec![
         IS_ON.into(),
+        format!("--{}=on", request::SETTING),
         "--archive_mode=on".into(),
         "--archive_library=".into(),
         format!("--archive_command={} %p", shell_command(&words)?),

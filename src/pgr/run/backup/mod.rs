@@ -6,16 +6,23 @@
 //! repository, and a restore chooses among them.
 
 mod archive;
+mod clock;
+mod continuity;
+mod list;
 mod moment;
 mod plan;
 mod reach;
 mod repository;
+mod request;
 mod restore;
 mod schedule;
 mod stanza;
 
 pub use archive::{push, server_arguments, set_default_timeout};
+pub use list::{list, newest_group};
 pub use plan::{BackupPlan, RestoreSource};
+pub use repository::Repository;
+pub use request::ask_for_backup;
 pub use restore::{Restore, is_restored};
 pub use schedule::{check_name, spawn};
 pub use stanza::Current;

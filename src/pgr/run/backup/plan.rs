@@ -2,10 +2,12 @@
 
 use super::moment::{Moment, Seconds, TimeOfDay};
 use super::repository::Repository;
-use super::stanza::Backup;
+use super::stanza::{Backup, Name};
 use crate::arguments::Backups;
 use crate::environment::{given, wrong};
+use crate::run::log::say;
 use local_group::Result;
+use pgr_core::datadir::group_file::State;
 use std::fmt;
 use std::str::FromStr;
 
@@ -25,6 +27,20 @@ pub struct RestoreSource {
     /// That of a group, or of one stanza.
     pub name: String,
     pub goal: Goal,
+}
+
+impl RestoreSource {
+    /// Whether this names that group, or one of its stanzas.
+    pub fn is_of(&self, group: &State) -> bool {
+        group.name == self.name
+            || Name::parse(&self.name).is_some_and(|stanza| stanza.group_id == group.group.0)
+    }
+}
+
+impl fmt::Display for RestoreSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} to {}", self.name, self.goal)
+    }
 }
 
 /// In seconds.
@@ -82,6 +98,11 @@ impl BackupPlan {
             return Ok(None);
         };
         let interval = interval.map_or(Some(Seconds(DAY)), |given| given.0);
+        if interval.is_none() && (anchor.is_some() || retention.is_some()) {
+            say(
+                "warning: with the interval off, the time and the retention of backups don't count",
+            );
+        }
         Ok(Some(BackupPlan {
             repository,
             schedule: interval.map(|interval| Schedule {

@@ -23,30 +23,27 @@ pub struct Commit {
     pub lsn: String,
 }
 
-/// The last commit in the WAL since a backup has begun. Segments are put into `scratch`.
+/// The last commit in these `files` of the archive since a backup has begun. Segments are put into
+/// `scratch`.
 pub fn last_commit(
     repository: &Repository,
     stanza: &Stanza,
+    files: &[String],
     since: &Backup,
     scratch: &Path,
 ) -> Result<Option<Commit>> {
-    let step = format!("reading the WAL of stanza {}", stanza.name);
-    let id = stanza.archive.as_deref().unwrap_or_default();
-    let folder = format!("archive/{}/{id}", stanza.name);
-    let listed = repository.run(
-        "repo-ls",
-        &stanza.name,
-        &["--recurse", "--sort=desc", &folder],
-    )?;
+    let (step, folder) = (
+        format!("reading the WAL of stanza {}", stanza.name),
+        stanza.archive_path(),
+    );
     // A record may go on in the next segment, so that one is kept.
     let mut next: Option<String> = None;
-    for file in BufReader::new(listed).lines() {
-        let file = file.map_err(during(&step))?;
-        let Some(name) = segment(&file).filter(|name| **name >= *since.first_segment) else {
+    for file in files.iter().rev() {
+        let Some(name) = segment(file).filter(|name| **name >= *since.first_segment) else {
             continue;
         };
         let stored = repository.run("repo-get", &stanza.name, &[&format!("{folder}/{file}")])?;
-        let mut content = unpacked(&file, stored)?;
+        let mut content = unpacked(file, stored)?;
         File::create(scratch.join(name))
             .and_then(|mut copy| io::copy(&mut content, &mut copy))
             .map_err(during(&step))?;
@@ -56,7 +53,7 @@ pub fn last_commit(
             .args(&next)
             .env("TZ", "UTC")
             .env("LC_ALL", "C");
-        let dumped = children::capture(&step, &mut dump)?;
+        let dumped = children::capture(&step, &mut dump, None)?;
         if !dumped.status.success() && !is_end_of_wal(&dumped.stderr) {
             let why = format!("segment {name}: {} ({})", dumped.stderr, dumped.status);
             return Err(during(&step)(why));
@@ -83,7 +80,7 @@ fn is_end_of_wal(error: &str) -> bool {
 }
 
 /// The segment in a file of the archive, whose name goes on with a checksum.
-fn segment(file: &str) -> Option<&str> {
+pub fn segment(file: &str) -> Option<&str> {
     let (name, rest) = file.rsplit('/').next()?.split_once('-')?;
     (name.len() == NAME_BYTES && !rest.ends_with(".tmp")).then_some(name)
 }

@@ -4,12 +4,16 @@ use super::stanza::{Backup, Name, Stanza};
 use crate::environment::wrong;
 use crate::new_member::during;
 use crate::run::children;
+use crate::run::log::tell;
 use local_group::Result;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::io;
+use std::io::{self, BufRead as _, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 pub const PROGRAM: &str = "pgbackrest";
 /// The first version that knows PostgreSQL 18.
@@ -18,6 +22,19 @@ const VERSION_MIN: [u32; 2] = [2, 55];
 /// Keys of a backup's annotations.
 pub const GID_BEFORE: &str = "gid-before";
 pub const GID_AFTER: &str = "gid-after";
+/// These are in seconds of the group's time.
+pub const TIME_BEFORE: &str = "time-before";
+pub const LAST_COMMIT: &str = "last-commit";
+pub const MISDATED: &str = "misdated";
+
+/// How long a command may take that reads or writes little.
+const SHORT: Duration = Duration::from_secs(150);
+/// pgBackRest writes such a line to standard output, before it knows where its log is to go.
+const EARLY_WARNING: &[u8] = b"P00   WARN: ";
+
+/// The warnings of the last run of each command. One about the configuration would otherwise fill
+/// the log.
+static WARNED: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
 /// The status of a stanza that `info` could not read.
 const UNREADABLE: u64 = 99;
@@ -89,6 +106,15 @@ impl Repository {
         Ok(all.iter().filter_map(stanza).collect())
     }
 
+    /// The files in a folder of a stanza's archive, such as `/0000000100000000`, or with `""` in
+    /// all. They are sorted, and their paths begin in that folder.
+    pub fn archived(&self, stanza: &Stanza, folder: &str) -> Result<Vec<String>> {
+        let path = format!("{}{folder}", stanza.archive_path());
+        let listed = self.run("repo-ls", &stanza.name, &["--recurse", "--sort=asc", &path])?;
+        let files = io::BufReader::new(listed).lines();
+        (files.collect::<io::Result<_>>()).map_err(during(&format!("listing {path}")))
+    }
+
     /// `data` is any data directory; pgBackRest only asks for one.
     pub fn delete(&self, stanza: &Name, data: &Path) -> Result<()> {
         // This command concerns only the machine, and refuses a repository.
@@ -100,8 +126,37 @@ impl Repository {
     }
 }
 
+/// Runs a command, and passes its warnings on to the log.
 pub fn output(command: &str, program: &mut Command) -> Result<File> {
-    children::output(&format!("running {PROGRAM} {command}"), program)
+    let step = format!("running {PROGRAM} {command}");
+    let is_long = ["backup", "restore", "expire", "stanza-delete", "repo-get"].contains(&command);
+    let mut ended = children::capture(&step, program, (!is_long).then_some(SHORT))?;
+    let mut warnings = take_warnings(&mut ended.stdout).map_err(during(&step))?;
+    if ended.status.success() {
+        warnings += &ended.stderr;
+    }
+    let mut warned = WARNED.lock().unwrap_or_else(PoisonError::into_inner);
+    if warned.insert(command.into(), warnings.clone()).as_ref() != Some(&warnings) {
+        (warnings.lines()).for_each(|line| tell(&format!("{PROGRAM} {command}: {line}")));
+    }
+    drop(warned);
+    children::checked(&step, ended)
+}
+
+/// Reads the warnings at the beginning, and leaves the file at what follows them.
+fn take_warnings(output: &mut File) -> io::Result<String> {
+    let (mut warnings, mut reader) = (Vec::new(), io::BufReader::new(&*output));
+    loop {
+        let mut start = Vec::new();
+        (reader.by_ref().take(EARLY_WARNING.len() as u64)).read_to_end(&mut start)?;
+        if start != EARLY_WARNING {
+            break;
+        }
+        warnings.extend(start);
+        reader.read_until(b'\n', &mut warnings)?;
+    }
+    output.seek(io::SeekFrom::Start(warnings.len() as u64))?;
+    Ok(String::from_utf8_lossy(&warnings).into())
 }
 
 fn check_version() -> Result<()> {
@@ -136,12 +191,23 @@ fn stanza(info: &Value) -> Option<Stanza> {
 }
 
 fn backup(info: &Value) -> Option<Backup> {
-    let gid = |key: &str| info["annotation"][key].as_str()?.parse().ok();
+    let note = |key: &str| info["annotation"][key].as_str();
+    let gid = |key: &str| note(key)?.parse().ok();
+    let time = |key: &str| note(key)?.parse::<i64>().ok();
+    let own_start = info["timestamp"]["start"].as_i64()?;
+    let start = time(TIME_BEFORE).unwrap_or(own_start);
+    let period = |text: &str| {
+        let (from, until) = text.split_once(' ')?;
+        Some(from.parse().ok()?..until.parse().ok()?)
+    };
     Some(Backup {
         label: info["label"].as_str()?.into(),
         is_full: info["type"] == "full",
-        start: info["timestamp"]["start"].as_i64()?,
-        stop: info["timestamp"]["stop"].as_i64()?,
+        start,
+        stop: start + (info["timestamp"]["stop"].as_i64()? - own_start),
+        own_start,
+        last_commit: time(LAST_COMMIT),
+        misdated: note(MISDATED).and_then(period),
         first_segment: info["archive"]["start"].as_str()?.into(),
         gid_before: gid(GID_BEFORE).unwrap_or(0),
         gid_after: gid(GID_AFTER),

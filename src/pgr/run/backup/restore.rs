@@ -41,6 +41,12 @@ impl<'a> Restore<'a> {
     ) -> Result<Vec<Restore<'a>>> {
         let step = format!("restoring {source} to {goal}");
         let all = repository.stanzas()?;
+        let is_skipped = |stanza: &&Stanza| is_meant(&stanza.name, source) && goal != Goal::Latest;
+        for stanza in all.iter().filter(is_skipped) {
+            if let Some(why) = &stanza.trouble {
+                say(&format!("skipping stanza {}: {why}", stanza.name));
+            }
+        }
         let starts = starts(&all, source, goal).map_err(during(&step))?;
         if let (Goal::Latest, Some((stanza, _))) = (goal, starts.first())
             && let Some(groups) = newer_groups(&all, &stanza.name.group)
@@ -52,7 +58,8 @@ impl<'a> Restore<'a> {
         }
         let (mut ways, mut damage) = (Vec::new(), None);
         for (stanza, backup) in starts {
-            let last = last_commit(repository, stanza, backup, scratch);
+            let last = (repository.archived(stanza, ""))
+                .and_then(|files| last_commit(repository, stanza, &files, backup, scratch));
             empty(scratch, None).map_err(during(&step))?;
             let last = match last {
                 Ok(last) => last,
@@ -80,13 +87,20 @@ impl<'a> Restore<'a> {
     }
 
     /// Fills an empty folder. Returns the arguments with which a server recovers from it.
-    pub fn fetch(&self, folder: &Path, wal: Option<&Path>) -> Result<Vec<String>> {
+    /// `wal` and `tablespaces` are other places for these.
+    pub fn fetch(
+        &self,
+        folder: &Path,
+        wal: Option<&Path>,
+        tablespaces: Option<&Path>,
+    ) -> Result<Vec<String>> {
         let place = format!("--pg1-path={}", folder.display());
         let set = format!("--set={}", self.label);
         let link = wal.map(|wal| format!("--link-map=pg_wal={}", wal.display()));
         // The settings of recovery stay out of the files, where they would outlast it.
         let mut arguments = vec!["--type=none", &place, &set];
-        arguments.extend(link.as_deref());
+        let map = tablespaces.map(|place| format!("--tablespace-map-all={}", place.display()));
+        arguments.extend([link.as_deref(), map.as_deref()].into_iter().flatten());
         self.repository.run("restore", &self.stanza, &arguments)?;
         std::fs::write(folder.join("recovery.signal"), "")
             .map_err(during("asking for recovery"))?;
@@ -115,6 +129,17 @@ impl<'a> Restore<'a> {
     /// Without a target, PostgreSQL takes a missing segment for the end of the archive.
     pub fn check(&self, recovered: &mut Connection) -> Result<()> {
         let step = "checking the restored data";
+        let invalid = "SELECT datname FROM pg_database WHERE datconnlimit = -2";
+        if let Some(row) = recovered.query(invalid).map_err(during(step))?.first() {
+            let why = format!("database {} is half dropped at the target", row.text(0));
+            // Only the WAL of this release, and of a replicated database, has a mark before a drop.
+            if let Goal::Time(_) = self.goal {
+                let cure =
+                    "restore to a GID, or to a time before the last commit ahead of its drop";
+                return Err(during(step)(format!("{why}; {cure}")));
+            }
+            say(&format!("warning: {why}"));
+        }
         let (Goal::Latest, Some(Commit { lsn, gid, .. })) = (self.goal, &self.last) else {
             return Ok(());
         };
@@ -153,7 +178,7 @@ fn newer_groups(all: &[Stanza], group: &str) -> Option<String> {
     groups_since(all, backups.map(|backup| backup.stop).max()?)
 }
 
-fn is_meant(name: &Name, source: &str) -> bool {
+pub fn is_meant(name: &Name, source: &str) -> bool {
     name.group == spelled(source) || name.to_string() == source
 }
 
@@ -167,8 +192,7 @@ pub fn is_restored(
     name: &str,
     group: &State,
 ) -> Result<bool> {
-    let is_source = group.name == source.name
-        || Name::parse(&source.name).is_some_and(|stanza| stanza.group_id == group.group.0);
+    let is_source = source.is_of(group);
     if is_source || group.name == name {
         return Ok(!is_source);
     }
@@ -213,13 +237,26 @@ fn starts<'a>(
     goal: Goal,
 ) -> Answer<Vec<(&'a Stanza, &'a Backup)>> {
     let meant = Vec::from_iter(all.iter().filter(|stanza| is_meant(&stanza.name, source)));
-    for stanza in &meant {
+    let backups = || meant.iter().flat_map(|stanza| &stanza.backups);
+    // Every stanza that reaches a target has the same commits up to it.
+    for stanza in meant
+        .iter()
+        .filter(|_| goal == Goal::Latest || backups().next().is_none())
+    {
         if let Some(why) = &stanza.trouble {
             return Err(unreadable(&stanza.name, why));
         }
     }
-    let backups = meant.iter().flat_map(|stanza| &stanza.backups);
-    let Some(oldest) = backups.min_by_key(|backup| backup.stop) else {
+    for period in backups().filter_map(|backup| backup.misdated.as_ref()) {
+        let [from, until] = [period.start, period.end].map(Moment::of_seconds);
+        if matches!(goal, Goal::Time(time) if (from..until).contains(&time)) {
+            return Err(format!(
+                "a wrong clock has dated the commits after {from} as of {until}, so the restore \
+                 would end short of its target; restore to a GID"
+            ));
+        }
+    }
+    let Some(oldest) = backups().min_by_key(|backup| backup.earliest()) else {
         let usable = all.iter().filter(|stanza| !stanza.backups.is_empty());
         let groups = BTreeSet::from_iter(usable.map(|stanza| &*stanza.name.group));
         return Err(match Vec::from_iter(groups).join(", ") {
@@ -227,20 +264,19 @@ fn starts<'a>(
             groups => format!("the repository has only backups of {groups}"),
         });
     };
-    let end = |backup: &Backup| Moment::of_seconds(backup.stop + 1);
     let is_before = |backup: &&Backup| match goal {
         Goal::Latest => true,
-        Goal::Time(time) => end(backup) <= time,
+        Goal::Time(time) => backup.earliest() <= time,
         Goal::Gid(gid) => backup.gid_after.is_some_and(|after| after < gid),
     };
     let start = |stanza: &'a Stanza| Some((stanza, stanza.backups.iter().rfind(is_before)?));
-    let mut starts = Vec::from_iter(meant.into_iter().filter_map(start));
+    let mut starts = Vec::from_iter(meant.iter().copied().filter_map(start));
     starts.sort_by_key(|(_, backup)| Reverse(backup.stop));
     // GIDs begin anew when a group takes over the name of its predecessor.
     let newest = starts.iter().max_by_key(|(stanza, _)| stanza.name.created);
     let Some(id) = newest.map(|(stanza, _)| stanza.name.group_id) else {
         let gid = oldest.gid_after.map(|gid| format!(", or GID {}", gid + 1));
-        let (time, gid) = (end(oldest), gid.unwrap_or_default());
+        let (time, gid) = (oldest.earliest(), gid.unwrap_or_default());
         return Err(format!(
             "the earliest that the backups allow is {time}{gid}"
         ));
@@ -361,5 +397,12 @@ mod tests {
         all[0].trouble = Some("damaged".into());
         assert!(why(&all, "main", Goal::Latest).contains("can't be read"));
         assert_eq!(ends(&all, second, Goal::Latest), Ok(vec![20]));
+        all[0].backups.clear();
+        assert_eq!(ends(&all, "main", at(31)), Ok(vec![20]));
+        all[1].backups[1].last_commit = Some(35);
+        assert_eq!(ends(&all, "main", at(31)), Ok(vec![11]));
+        all[1].backups[0].misdated = Some(15..35);
+        assert!(why(&all, "main", at(31)).contains("would end short of its target"));
+        assert_eq!(ends(&all, "main", at(14)), Ok(vec![11]));
     }
 }

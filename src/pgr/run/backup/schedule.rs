@@ -4,14 +4,19 @@
 //! shows its state as the `application_name` of its session. Every role can read that, it needs no
 //! write, and it can't outlive the thread.
 
+use super::clock::GroupClock;
+use super::continuity::first_missing;
 use super::moment::now;
 use super::plan::Schedule;
-use super::repository::{GID_AFTER, GID_BEFORE, Repository, output};
-use super::stanza::{Current, Name, Stanza, groups_since, spelled};
+use super::repository::{
+    GID_AFTER, GID_BEFORE, LAST_COMMIT, MISDATED, Repository, TIME_BEFORE, output,
+};
+use super::request::Requests;
+use super::stanza::{Backup, Current, Name, Stanza, groups_since, spelled};
 use crate::new_member::during;
 use crate::report::Report;
 use crate::run::children::is_stopping;
-use crate::run::log::say;
+use crate::run::log::{say, tell};
 use crate::target::{RESTART, TargetServer};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
@@ -24,6 +29,8 @@ use std::time::{Duration, Instant};
 const TICK: Duration = Duration::from_secs(2);
 /// The repository is read at least this often, so that its loss shows.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// New segments are looked for in the archive at most this often.
+const GAP_PAUSE: Duration = Duration::from_secs(10);
 /// The pause after a first failure. It doubles with each further one.
 const FIRST_RETRY: Duration = Duration::from_secs(4);
 /// A backup keeps its session idle for as long as it copies.
@@ -31,7 +38,9 @@ const PATIENT: &str = "-c idle_session_timeout=0 -c statement_timeout=0 -c trans
 
 const MEMBER: &str = "SELECT member_id, last_committed_gid,
         left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), current_setting('data_directory'),
-        current_setting('replication_gcs')
+        current_setting('replication_gcs'),
+        (SELECT substring(last_archived_wal FROM '^[0-9A-F]{24}') FROM pg_stat_archiver),
+        (SELECT (1::int8 << 32) / setting::int8 FROM pg_settings WHERE name = 'wal_segment_size')
     FROM pg_stat_get_replication_group()
     WHERE state IN ('online', 'draining', 'drained') AND NOT pg_is_in_recovery()";
 
@@ -46,6 +55,10 @@ struct Member {
     data: PathBuf,
     /// The value of `replication_gcs`.
     gcs: String,
+    /// The last segment that its archive has taken, or has said so.
+    archived: Option<String>,
+    segments_per_folder: u32,
+    clock: GroupClock,
 }
 
 struct Scheduler {
@@ -57,6 +70,15 @@ struct Scheduler {
     next: Instant,
     /// The pause after the last attempt, if that has failed.
     retry: Option<Duration>,
+    /// The stanza as it was last read, the segment up to which it has no gap since its last backup,
+    /// and when that was found.
+    unbroken: Option<(Stanza, String, Instant)>,
+    /// Whether it has a gap.
+    has_gap: bool,
+    /// When commit times were last seen to be right.
+    rightly_dated: Option<i64>,
+    /// The wrong commit time that the repository knows of.
+    misdating: Option<i64>,
 }
 
 pub fn spawn(repository: Repository, schedule: Schedule, target: TargetServer) {
@@ -66,12 +88,16 @@ pub fn spawn(repository: Repository, schedule: Schedule, target: TargetServer) {
         last: None,
         next: Instant::now(),
         retry: None,
+        unbroken: None,
+        has_gap: false,
+        rightly_dated: None,
+        misdating: None,
     };
     std::thread::spawn(move || {
         while !is_stopping() {
             if let Ok(mut session) = target.open() {
                 // The server has ended. Its own log says why.
-                let _ = scheduler.serve(&mut session);
+                let _ = scheduler.serve(&mut session, &target);
             }
             std::thread::sleep(TICK);
         }
@@ -102,7 +128,11 @@ impl Member {
         };
         let data = PathBuf::from(row.text(3));
         let state = State::read(&data).map_err(during(step))?;
+        let clock = GroupClock::ask(session).map_err(during(step))?;
         Ok(state.map(|state| Member {
+            clock,
+            archived: (row.get(5).filter(|name| name.starts_with(row.text(2)))).map(Into::into),
+            segments_per_folder: row.number(6).unwrap_or(u32::MAX),
             group: spelled(&state.name),
             group_id: state.group.0,
             id: row.number(0).unwrap_or_default(),
@@ -141,10 +171,10 @@ impl Member {
 }
 
 impl Scheduler {
-    /// Returns when the session is lost.
-    fn serve(&mut self, session: &mut Connection) -> Result<()> {
+    /// Returns when the session is lost, or would keep a smart shutdown from ending.
+    fn serve(&mut self, session: &mut Connection, target: &TargetServer) -> Result<()> {
         (session.execute("SET idle_session_timeout = 0")).map_err(during("connecting"))?;
-        while !is_stopping() {
+        while !is_stopping() && target.entrance().is_ok() {
             match Member::ask(session)? {
                 Some(member) => self.attend(session, &member)?,
                 None => self.tell(session, "waiting")?,
@@ -155,59 +185,171 @@ impl Scheduler {
     }
 
     fn attend(&mut self, session: &mut Connection, member: &Member) -> Result<()> {
-        let is_new = !matches!(member.stanza(), Ok(Some(_)));
-        if Instant::now() >= self.next || is_new && self.retry.is_none() {
-            let outcome = self.work(session, member);
+        let requests = Requests::find(&member.data);
+        if member.clock.misdating().is_none() {
+            self.rightly_dated = Some(member.clock.now);
+        }
+        if Instant::now() >= self.next
+            || requests.is_some()
+            || self.retry.is_none() && self.has_news(member)
+        {
+            let outcome = self.work(session, member, requests.as_ref());
             // A restart of the server is no failure of backups.
             Member::ask(session)?;
-            let pause = match outcome {
+            let pause = match &outcome {
                 Err(_) if is_stopping() => return Ok(()),
                 Err(error) => {
                     say(&format!("backups fail: {error}"));
                     let pause = self.retry.map_or(FIRST_RETRY, |last| last * 2);
                     *self.retry.insert(pause.min(PAUSE_MAX))
                 }
-                Ok(due) => {
+                Ok((pause, _)) => {
                     if self.retry.take().is_some() {
                         say("backups work again");
                     }
-                    Duration::from_secs((due - now()).try_into().unwrap_or(0)).min(PAUSE_MAX)
+                    PAUSE_MAX.min(*pause)
                 }
             };
             self.next = Instant::now() + pause;
+            self.tell(session, "ok")?;
+            if let Some(requests) = requests {
+                let outcome = outcome.map(|(_, news)| news).map_err(|e| e.to_string());
+                requests.answer(&member.data, outcome);
+            }
         }
         self.tell(session, "ok")
     }
 
+    /// Whether there may be work before its time.
+    fn has_news(&mut self, member: &Member) -> bool {
+        if !matches!(member.stanza(), Ok(Some(_))) || self.new_misdating(member).is_some() {
+            return true;
+        }
+        let (Some((stanza, checked, at)), Some(archived)) = (&mut self.unbroken, &member.archived)
+        else {
+            return false;
+        };
+        if *archived <= *checked || at.elapsed() < GAP_PAUSE {
+            return false;
+        }
+        let missing = first_missing(
+            &self.repository,
+            stanza,
+            [checked, archived],
+            member.segments_per_folder,
+        );
+        (*checked, *at) = (archived.clone(), Instant::now());
+        !matches!(missing, Ok(None))
+    }
+
+    /// The wrong time that commits get, unless the repository knows of it. Each commit raises it a
+    /// little.
+    fn new_misdating(&self, member: &Member) -> Option<i64> {
+        let is_new = |until: &i64| self.misdating.is_none_or(|known| *until > known + 60);
+        member.clock.misdating().filter(is_new)
+    }
+
     fn tell(&self, session: &mut Connection, state: &str) -> Result<()> {
-        let state = self.retry.map_or(state, |_| "failing");
-        let (last, every) = (self.last.unwrap_or(0), self.schedule.interval);
-        let text = format!("pgr backups: {state} last={last} every={every}");
+        let is_failing = self.retry.is_some() || self.has_gap;
+        let state = if is_failing { "failing" } else { state };
+        // Those who ask compare it with the server's clock.
+        let skew = now()
+            - GroupClock::ask(session)
+                .map_err(during("asking the member"))?
+                .now;
+        let last = self
+            .last
+            .map_or(0, |last| last + if skew.abs() > 1 { skew } else { 0 });
+        let text = format!(
+            "pgr backups: {state} last={last} every={}",
+            self.schedule.interval
+        );
         (session.execute(&format!("SET application_name = '{text}'")))
             .map_err(during("telling the state of backups"))
     }
 
-    /// Returns when the next backup is due.
-    fn work(&mut self, session: &mut Connection, member: &Member) -> Result<i64> {
+    /// Returns the time until the next backup is due, and a sentence about the one that it has
+    /// taken.
+    fn work(
+        &mut self,
+        session: &mut Connection,
+        member: &Member,
+        requests: Option<&Requests>,
+    ) -> Result<(Duration, String)> {
         let (mut own, mut others) = self.look(session, member)?;
-        if self.schedule.due(&own.backups, now()) <= now() {
+        self.find_gap(member, &own)?;
+        let (begun, mut news) = (member.clock.now, String::new());
+        if self.has_gap || requests.is_some() || self.schedule.due(&own.backups, begun) <= begun {
             self.tell(session, "running")?;
-            self.back_up(session, member, &own)?;
+            let is_full = requests.is_some_and(|requests| requests.is_full)
+                || self.schedule.wants_full(&own.backups, begun);
+            news = self.back_up(session, member, &own, is_full)?;
+            self.has_gap = false;
             (own, others) = self.look(session, member)?;
         }
         let is_same = |now: &Member| {
             now.stanza()
                 .is_ok_and(|name| name.as_ref() == Some(&own.name))
         };
+        let mut time = begun;
         if let Some(member) = Member::ask(session)?.filter(is_same) {
-            let note = format!("--annotation={GID_AFTER}={}", member.gid);
-            for backup in own.backups.iter().filter(|old| old.gid_after.is_none()) {
-                let set = format!("--set={}", backup.label);
-                self.repository.run("annotate", &own.name, &[&set, &note])?;
-            }
+            time = member.clock.now;
+            self.annotate(&member, &own)?;
             self.expire(session, &member, &own, &others)?;
         }
-        Ok(self.schedule.due(&own.backups, now()))
+        if !news.is_empty() {
+            tell(&news);
+        }
+        let pause = self.schedule.due(&own.backups, time) - time;
+        let checked = own.backups.last().map(|last| {
+            let archived = member.archived.clone().unwrap_or_default();
+            archived.max(last.first_segment.clone())
+        });
+        self.unbroken = checked.map(|checked| (own, checked, Instant::now()));
+        Ok((Duration::from_secs(pause.try_into().unwrap_or(0)), news))
+    }
+
+    /// Looks whether the archive leads from the last backup to what the server has archived.
+    fn find_gap(&mut self, member: &Member, own: &Stanza) -> Result<()> {
+        self.has_gap = false;
+        if let (Some(last), Some(archived)) = (own.backups.last(), &member.archived)
+            && let Some(missing) = first_missing(
+                &self.repository,
+                own,
+                [&last.first_segment, archived],
+                member.segments_per_folder,
+            )?
+        {
+            self.has_gap = true;
+            say(&format!(
+                "the archive has a gap at segment {missing}, which no restore can pass; taking a new backup"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Notes what a restore needs to know, and what is known only after a backup.
+    fn annotate(&mut self, member: &Member, own: &Stanza) -> Result<()> {
+        let annotate = |backup: &Backup, notes: &[(&str, String)]| {
+            let notes = notes
+                .iter()
+                .map(|(key, value)| format!("--annotation={key}={value}"));
+            let all = Vec::from_iter(notes.chain([format!("--set={}", backup.label)]));
+            let all = Vec::from_iter(all.iter().map(String::as_str));
+            self.repository.run("annotate", &own.name, &all)
+        };
+        let mut notes = vec![(GID_AFTER, member.gid.to_string())];
+        notes.extend((member.clock.last_commit).map(|time| (LAST_COMMIT, time.to_string())));
+        for backup in own.backups.iter().filter(|old| old.gid_after.is_none()) {
+            annotate(backup, &notes)?;
+        }
+        if let (Some(until), Some(last)) = (self.new_misdating(member), own.backups.last()) {
+            let known = last.misdated.as_ref().map(|period| period.start);
+            let from = known.or(self.rightly_dated).unwrap_or(last.stop);
+            annotate(last, &[(MISDATED, format!("{from} {until}"))])?;
+            self.misdating = Some(until);
+        }
+        Ok(())
     }
 
     /// Returns the member's stanza, which it creates if need be, and the others of that name.
@@ -230,6 +372,8 @@ impl Scheduler {
         let is_own = |stanza: &Stanza| {
             Some(&stanza.name) == name.as_ref()
                 && (stanza.archive.is_some() || stanza.trouble.is_some())
+                // pgBackRest takes no backup whose label would be older than the last one.
+                && (stanza.backups.last()).is_none_or(|last| last.own_start <= now() + 60)
         };
         let own = match all.iter().position(is_own) {
             Some(at) => all.remove(at),
@@ -254,7 +398,7 @@ impl Scheduler {
             group: member.group.clone(),
             group_id: member.group_id,
             member: member.id,
-            created: now(),
+            created: member.clock.now,
         };
         let command = "stanza-create";
         output(
@@ -273,10 +417,16 @@ impl Scheduler {
         })
     }
 
-    fn back_up(&self, session: &Connection, member: &Member, own: &Stanza) -> Result<()> {
-        let is_full = self.schedule.wants_full(&own.backups, now());
+    fn back_up(
+        &self,
+        session: &mut Connection,
+        member: &Member,
+        own: &Stanza,
+        is_full: bool,
+    ) -> Result<String> {
         let kind = if is_full { "full" } else { "diff" };
         let mut command = self.connected("backup", &own.name, session, member);
+        let clock = GroupClock::ask(session).map_err(during("asking the member"))?;
         command
             .args([
                 "--repo=1",
@@ -285,6 +435,7 @@ impl Scheduler {
                 "--no-expire-auto",
             ])
             .arg(format!("--type={kind}"))
+            .arg(format!("--annotation={TIME_BEFORE}={}", clock.now))
             .arg(format!("--annotation={GID_BEFORE}={}", member.gid));
         // Without these, a copy is no member, can't reach one, and has no stanza.
         let identity = format!("{}/", group_file::DIR);
@@ -299,11 +450,11 @@ impl Scheduler {
         let secret = member.own_secret();
         command.args(secret.map(|file| format!("--exclude={}", file.display())));
         output("backup", &mut command)?;
-        say(&format!("took a {kind} backup in stanza {}", own.name));
-        Ok(())
+        Ok(format!("took a {kind} backup in stanza {}", own.name))
     }
 
     /// A stanza that nobody continues goes when this member's own covers the whole retention.
+    /// The newest backup stays in any case.
     fn expire(
         &self,
         session: &mut Connection,
@@ -311,9 +462,13 @@ impl Scheduler {
         own: &Stanza,
         others: &[Stanza],
     ) -> Result<()> {
-        let needed = self.schedule.fulls_needed(&own.backups, now());
+        let Some(now) = member.clock.reached else {
+            return Ok(());
+        };
+        let needed = self.schedule.fulls_needed(&own.backups, now);
         let fulls = own.backups.iter().filter(|backup| backup.is_full).count();
         if let Some(needed) = needed.filter(|needed| *needed < fulls) {
+            self.tell(session, "running")?;
             let keep = format!("--repo1-retention-full={needed}");
             let arguments = ["--repo1-retention-full-type=count", &keep];
             self.repository.run("expire", &own.name, &arguments)?;
@@ -325,10 +480,12 @@ impl Scheduler {
             // A group that was given up must not take the stanzas of its successor for such.
             false => name.created < own.name.created,
         };
-        let horizon = now() - self.schedule.retention;
+        let newest = own.backups.last().map_or(i64::MIN, |last| last.stop);
+        let horizon = newest.min(now - self.schedule.retention);
         for other in others.iter().filter(|other| has_ended(&other.name)) {
             let is_old = other.backups.iter().all(|backup| backup.stop < horizon);
             if needed.is_some() && is_old && other.trouble.is_none() {
+                self.tell(session, "running")?;
                 self.repository.delete(&other.name, &member.data)?;
                 say(&format!("stanza {} has expired", other.name));
             }

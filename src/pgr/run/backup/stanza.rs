@@ -9,6 +9,7 @@ use crate::new_member::during;
 use local_group::Result;
 use pgr_core::datadir::group_file;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::{fmt, fs, io};
 
@@ -64,6 +65,14 @@ pub struct Stanza {
     pub trouble: Option<String>,
 }
 
+impl Stanza {
+    /// Where the repository has its WAL.
+    pub fn archive_path(&self) -> String {
+        let id = self.archive.as_deref().unwrap_or_default();
+        format!("archive/{}/{id}", self.name)
+    }
+}
+
 /// Names each group whose last backup has ended after `since`, with that time, from the newest.
 pub fn groups_since(all: &[Stanza], since: i64) -> Option<String> {
     let mut ends = BTreeMap::new();
@@ -83,14 +92,28 @@ pub fn groups_since(all: &[Stanza], since: i64) -> Option<String> {
 pub struct Backup {
     pub label: String,
     pub is_full: bool,
-    /// Seconds since 1970, rounded down.
+    /// Seconds since 1970, rounded down. They are the group's time, except in backups of releases
+    /// before 0.6.0.
     pub start: i64,
     pub stop: i64,
+    /// The start by the clock of its machine.
+    pub own_start: i64,
+    /// It has no commit with a later time. This is noted after its end.
+    pub last_commit: Option<i64>,
+    /// In this period after it, commits may have got times from its end.
+    pub misdated: Option<Range<i64>>,
     pub first_segment: String,
     /// It has this GID for sure.
     pub gid_before: u64,
     /// It has no higher one. This is noted after its end.
     pub gid_after: Option<u64>,
+}
+
+impl Backup {
+    /// The first time to which it can restore.
+    pub fn earliest(&self) -> Moment {
+        Moment::of_seconds(self.stop.max(self.last_commit.unwrap_or(i64::MIN)) + 1)
+    }
 }
 
 /// The file that names the stanza of a data directory.

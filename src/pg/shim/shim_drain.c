@@ -1,0 +1,66 @@
+/*
+ * The state of a session that src/process/drain.rs needs, to send its client
+ * to another member.
+ */
+#include "shim.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "replication/postgres_r.h"
+#include "storage/proc.h"
+#include "utils/guc.h"
+#include "utils/snapmgr.h"
+#include "utils/wait_event.h"
+
+/* The time that a client gets to read the outcome of its last transaction. */
+#define LAST_OUTCOME_MS 300
+
+/* Rust */
+extern bool pgr_turns_away(void);
+extern bool pgr_ends_session(const char *application);
+
+/*
+ * Drivers ask by SHOW outside of a transaction block, or read what the server
+ * reports unasked.  Neither has a snapshot, so queries get the true value.
+ */
+static const char *
+show(bool is_read_only)
+{
+	return is_read_only || (!IsTransactionBlock() && !ActiveSnapshotSet() && pgr_turns_away()) ? "on" : "off";
+}
+
+const char *
+pgr_show_read_only(void)
+{
+	return show(XactReadOnly);
+}
+
+const char *
+pgr_show_default_read_only(void)
+{
+	return show(DefaultXactReadOnly);
+}
+
+void
+pgr_end_if_idle(void)
+{
+	/* In a batch, the client has not yet been told the outcome of its last message. */
+	if (MyBackendType != B_BACKEND || IsTransactionOrTransactionBlock() || pgr_in_batch ||
+		!pgr_ends_session(application_name))
+		return;
+
+	/* Some drivers that read an outcome and this error at once report only the error. */
+	WaitLatch(NULL, WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, LAST_OUTCOME_MS, WAIT_EVENT_CLIENT_READ);
+	ereport(FATAL,
+			errcode(ERRCODE_ADMIN_SHUTDOWN),
+			errmsg("terminating connection because this member is about to stop"),
+			errdetail("The session was between two transactions."),
+			errhint("Connect to another member of the replication group."));
+}
+
+void
+pgr_shim_wake_sessions(void)
+{
+	for (int i = 0; i < MaxConnections; i++)
+		SetLatch(&GetPGProcByNumber(i)->procLatch);
+}

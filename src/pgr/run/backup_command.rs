@@ -1,0 +1,124 @@
+//! `pgr backup`: takes a backup now, lists the backups, or proves one by a restore.
+
+use super::backup::{self, BackupPlan, Repository, RestoreSource};
+use super::children;
+use super::data::{Data, STAGE};
+use super::options::Options;
+use super::recover::Recovery;
+use super::watch::Watch;
+use crate::arguments::{BackupAction, ExistingPlace};
+use crate::environment::{given, wrong};
+use crate::new_member::{during, empty, is_free, program};
+use crate::target::TargetServer;
+use local_group::Result;
+use nix::sys::signal::Signal;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+/// The server of a trial may run beside a member. It takes none of that one's files, ports or
+/// memory, and runs no jobs.
+const HARMLESS: [&str; 7] = [
+    "--pgr.trial=on",
+    "--allow_in_place_tablespaces=on",
+    "--max_worker_processes=0",
+    "--shared_buffers=256MB",
+    "--huge_pages=off",
+    "--logging_collector=off",
+    "--log_destination=stderr",
+];
+
+pub fn run(action: BackupAction) -> Result<()> {
+    match action {
+        BackupAction::Now { server, full } => {
+            let target = TargetServer::with_password(server.dir, server.connection.as_deref())?;
+            backup::ask_for_backup(&target, full)
+        }
+        BackupAction::List { repository, group } => {
+            let repository = open(repository)?;
+            in_scratch(None, |data| {
+                backup::list(&repository, group.as_deref(), &data.path)
+            })
+        }
+        BackupAction::Verify {
+            repository,
+            group,
+            to,
+            scratch,
+        } => {
+            let (repository, goal) = (open(repository)?, to.trim().parse());
+            let goal = goal.map_err(|why| wrong("--to", why))?;
+            in_scratch(scratch, |data| {
+                let name = group.map_or_else(|| backup::newest_group(&repository), Ok)?;
+                verify(data, repository, &RestoreSource { name, goal })
+            })
+        }
+    }
+}
+
+fn open(place: ExistingPlace) -> Result<Repository> {
+    let repository = Repository::of(
+        given(place.backup_dir, "PGR_BACKUP_DIR")?,
+        given(place.backup_config, "PGR_BACKUP_CONFIG")?,
+    )?;
+    repository.ok_or_else(|| {
+        wrong(
+            "the repository",
+            "name it with --backup-dir or --backup-config",
+        )
+    })
+}
+
+/// Does work in an empty folder, under the servers' account. It leaves the folder as it was.
+fn in_scratch(folder: Option<PathBuf>, work: impl FnOnce(&Data) -> Result<()>) -> Result<()> {
+    let own = || std::env::temp_dir().join(format!("pgr-scratch-{}", std::process::id()));
+    let folder =
+        std::path::absolute(folder.unwrap_or_else(own)).map_err(|e| wrong("--scratch", e))?;
+    let (step, is_new) = (format!("using {}", folder.display()), !folder.exists());
+    if !is_new && !is_free(&folder).map_err(during(&step))? {
+        return Err(during(&step)("a scratch folder must be empty or missing"));
+    }
+    Data::make(&folder, None)?;
+    children::serve_signals(|| {}, || Signal::SIGINT, ExitCode::FAILURE)?;
+    let outcome = work(&Data::take(&folder)?);
+    let emptied = empty(&folder, None).map_err(during(&step));
+    if is_new {
+        // Its parent may be only root's.
+        let _ = std::fs::remove_dir(&folder);
+    }
+    outcome.and(emptied)
+}
+
+fn verify(data: &Data, repository: Repository, source: &RestoreSource) -> Result<()> {
+    let mut server = Vec::from(HARMLESS.map(String::from));
+    server.push(format!(
+        "--unix_socket_directories=@pgr-trial-{}",
+        std::process::id()
+    ));
+    let options = Options {
+        data: data.path.clone(),
+        server,
+        ..Options::default()
+    };
+    let plan = BackupPlan {
+        repository,
+        schedule: None,
+        restore: None,
+    };
+    let recovery = Recovery {
+        data,
+        options: &options,
+        watch: &Watch::begin(&options)?,
+        wal: None,
+        is_trial: true,
+    };
+    let way = recovery.restore(&plan, source)?;
+    let (step, mut checksums) = ("checking the pages", program("pg_checksums")?);
+    checksums.env("LC_ALL", "C").arg(data.path.join(STAGE));
+    let pages = match children::output(step, &mut checksums) {
+        Ok(_) => "all its pages have right checksums",
+        Err(error) if error.cause.contains("not enabled") => "its pages have no checksums",
+        Err(error) => return Err(error),
+    };
+    println!("restored {way}; the server has opened its databases, and {pages}");
+    Ok(())
+}

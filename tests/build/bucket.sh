@@ -1,0 +1,131 @@
+#!/usr/bin/env bash
+# Backups in a bucket of a real S3 server, which also hangs and loses WAL; pgr backup; the requests
+# that pgr run refuses; and the change of the secret.
+# shellcheck disable=SC2034,SC2154,SC2317
+. "$(dirname "$0")/lib/fleet.sh"
+needs_root_and weed
+step "there is a pgBackRest" find_pgbackrest
+programs=$(unpack install | tail -n 1)
+cp "$(command -v pgbackrest)" "$programs"
+for name in a b c d; do
+	host_of[$name]=$name data_of[$name]=$homes/$name/data
+	publish "$name"
+	openssl rand -hex 32 | install -m 600 -o "$(account)" /dev/stdin "$homes/$name/secret"
+	[ "$name" = a ] || cp "$homes/a/secret" "$homes/$name/secret"
+done
+at_exit=('crash d' "${at_exit[@]}")
+
+store() { ip netns pids "${net}d" | xargs -r -I PID grep -lsx weed /proc/PID/comm | cut -d / -f 3; }
+in_bucket() { # method, path
+	on d curl -sSfk --noproxy '*' -m 10 -X "$1" --aws-sigv4 aws:amz:here:s3 -u key:secret \
+		-H "x-amz-content-sha256: $(sha256sum </dev/null | cut -d ' ' -f 1)" "https://d:8334/backups$2"
+}
+serve() {
+	mkdir "$work/store"
+	openssl req -x509 -nodes -newkey rsa:2048 -subj /CN=d -keyout "$work/key" -out "$work/certificate"
+	echo '{"identities": [{"name": "pgr", "credentials": [{"accessKey": "key", "secretKey": "secret"}],
+		"actions": ["Admin", "Read", "List", "Write"]}]}' >"$work/s3.json"
+	ip netns exec "${net}d" weed server -dir="$work/store" -ip=10.0.0.4 -master.volumeSizeLimitMB=256 -volume.max=20 \
+		-s3 -s3.port.https=8334 -s3.config="$work/s3.json" -s3.key.file="$work/key" -s3.cert.file="$work/certificate" \
+		>"$work/store.log" 2>&1 &
+	at_last in_bucket PUT ''
+}
+step "an S3 server has a bucket" logged serve
+cat >"$homes/bucket.conf" <<'CONF'
+[global]
+repo1-type=s3
+repo1-path=/group
+repo1-s3-bucket=backups
+repo1-s3-endpoint=d:8334
+repo1-s3-region=here
+repo1-s3-uri-style=path
+repo1-s3-key=key
+repo1-s3-key-secret=secret
+repo1-storage-verify-tls=n
+compress-type=none
+proces-max=2
+CONF
+export POSTGRES_DB=app POSTGRES_PASSWORD=x PGPASSWORD=x POSTGRES_INITDB_ARGS=--wal-segsize=1
+bucket=(--backup-config "$homes/bucket.conf")
+member() {
+	local own=()
+	[ "$1" != a ] || own=("${bucket[@]}")
+	on "$1" pgr run -D data --peers a,b,c --secret-file secret --form "${own[@]}"
+}
+is_ready() { logged on "$1" pgr wait -D data --timeout 0; }
+status() { on a pgr status -D data; }
+is_sound() { at_last logged status; }
+formed() {
+	each boot a b c && is_whole && says a 'took a full backup' && is_sound &&
+		logged ask a 'CREATE TABLE items (id int4)'
+}
+step "the machines form a group, and one backs it up" formed
+step "a warning of pgBackRest reaches the log, with the time" says a \
+	"^pgr: pgbackrest .*WARN: configuration file contains invalid option 'proces-max' \[20[0-9-]+ [0-9:.]+ UTC\]$"
+
+switch() { # prints the segment
+	ask a 'INSERT INTO items VALUES (1)' >/dev/null && ask a 'SELECT pg_walfile_name(pg_switch_wal())'
+}
+is_archived() { [ -e "${data_of[a]}/pg_wal/archive_status/$1.done" ] || [ ! -e "${data_of[a]}/pg_wal/$1" ]; }
+archived() { segment=$(switch) && at_last is_archived "$segment"; }
+prints() { on "${@:2}" >"$work/printed" 2>>"$work/log" && logged cat "$work/printed" && grep -qE "$1" "$work/printed"; }
+step "pgr backup now takes a backup" prints '^took a diff backup' a pgr backup now -D data
+step "it is refused where nobody takes backups" refused 'does not run under' on b pgr backup now -D data
+listed() {
+	archived && prints '^restores to any time from .* until before .*, and to GID' d pgr backup list "${bucket[@]}"
+}
+step "pgr backup list tells the times that can be restored" at_last listed
+# The WAL creates a tablespace whose folder is that of a live member.
+verified() {
+	local before
+	on a mkdir space && logged ask a "CREATE TABLESPACE space LOCATION '$homes/a/space'" &&
+		archived && before=$(find "$homes/a/space" -printf '%p %C@\n') &&
+		prints 'right checksums' a pgr backup verify "${bucket[@]}" --scratch trial && [ ! -e "$homes/a/trial" ] &&
+		gives "$before" find "$homes/a/space" -printf '%p %C@\n' && logged ask a 'DROP TABLESPACE space'
+}
+step "pgr backup verify restores beside a member, and leaves nothing" verified
+step "it takes no folder that has files" refused 'must be empty' on a pgr backup verify "${bucket[@]}" --scratch data
+
+frozen() {
+	store | xargs kill -STOP && logged switch &&
+		refused 'its shutdown would wait for its archive' on a pgr restart -D data &&
+		at_last refused 'member . fails to archive its WAL: [0-9]+ files wait' status
+}
+step "a store that hangs shows in the status, and no restart begins" frozen
+thawed() { store | xargs kill -CONT && is_sound; }
+step "the status is clean when it is back" thawed
+
+with_gap() {
+	local file
+	archived && file=$(in_bucket GET '?prefix=group/archive/' | grep -oE "group/archive/[^<]*/$segment-[^<]*") &&
+		in_bucket DELETE "/$file" && archived || return 1
+	refused 'has a gap' on d pgr backup verify "${bucket[@]}" || grep -q 'archive has a gap' "$homes/a/log" || return 1
+	halt a && boot a && says a 'took a diff backup' && is_sound && archived &&
+		prints 'right checksums' d pgr backup verify "${bucket[@]}"
+}
+step "a gap in the archive starts a new backup" logged with_gap
+
+copy() { on d pgr run -D data --health off "${bucket[@]}" --backup-interval off --group copy --restore main "$@"; }
+restored() {
+	local moment
+	ask a 'CREATE DATABASE shop' && moment=$(ask a 'SELECT pg_replication_now()') &&
+		ask a 'DROP DATABASE shop' && archived && new_log d || return 1
+	copy --restore-to "$moment" >>"$homes/d/log" 2>&1 &
+	says d 'of group copy is online' && on d psql -U postgres shop -c SELECT && signal TERM d && wait $!
+}
+step "a restore to just before DROP DATABASE has the database" logged restored
+step "another target is refused on that folder" refused 'it has the restore of main to 20' copy --restore-to 1
+
+change_secret() { echo "$new" >"$homes/$1/secret" && says "$1" 'the secret has changed'; }
+half_changed() {
+	new=$(openssl rand -hex 32)
+	change_secret c && at_last refused 'members differ in their secret' status &&
+		refused 'differ in their secret' on a pgr restart -D data && halt c && boot c && is_whole
+}
+step "a member with a new secret restarts, and the status names the difference" half_changed
+has_only_new() { [ ! -e "${data_of[$1]}/pgsql_tmp.former_secret" ]; }
+changed() {
+	each change_secret a b && each 'at_last has_only_new' a b c && is_sound &&
+		attempt a pgr restart -D data --grace 0
+}
+step "one edit on each machine changes the secret" changed
