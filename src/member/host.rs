@@ -14,7 +14,7 @@ use super::postgres::Postgres;
 use super::resync::Resyncer;
 use super::resync::transfers::{TransferEnd, Transfers};
 use super::secrets::Secrets;
-use super::{collations, index_builder, site};
+use super::{collations, index_builder};
 use crate::pg::guard::PgError;
 use crate::pg::{backend, elog, guc, latch, shmem, sys, two_phase};
 use crate::process::wait::{self, Topic};

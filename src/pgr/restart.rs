@@ -41,6 +41,15 @@ pub fn restart(flags: &Restart) -> Result<()> {
         take_turn(*id, member, flags)
             .map_err(|e| LocalGroupError::of((*id).into(), e.step, e.cause))?;
     }
+    // The next command may ask another member, which has not heard of the last one yet.
+    for (_, member) in &turns {
+        let is_sound =
+            |session: &mut Connection| Report::ask(session)?.problems().pop().map_or(Ok(()), Err);
+        if let Err(problem) = wait::until(member, TIMEOUT, is_sound) {
+            println!("{problem}");
+            break;
+        }
+    }
     println!("members restarted: {}", turns.len());
     Ok(())
 }

@@ -7,12 +7,18 @@
 //! Invariant: a session is ended only while it awaits a command outside of a transaction. So its
 //! client knows the outcome of all that has run.
 
+use super::wait::Wait;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, shmem, sys, transaction};
 use pgr_core::group_state::GroupState;
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+/// The time that a client gets to read the outcome of its last transaction. Some drivers that read
+/// it together with the end of the session report only the latter.
+const LAST_OUTCOME: Duration = Duration::from_millis(300);
 
 /// The target of `pgr_session_enders` in a server without replication.
 static NOBODY: u32 = 0;
@@ -80,8 +86,13 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| shmem::sessions().enders.fetch_sub(1, SeqCst));
 }
 
-/// Whether this session is among those that end. Those of `pgr` go on watching the member.
+/// Whether this session, which is idle, is to end now. Those of `pgr` go on watching the member.
 #[must_use]
 pub fn ends_session(application: &[u8]) -> bool {
-    !IS_ENDER.get() && application != b"pgr" && !application.starts_with(b"pgr ")
+    if IS_ENDER.get() || application == b"pgr" || application.starts_with(b"pgr ") {
+        return false;
+    }
+    let wait = Wait::on(sys::WAIT_EVENT_CLIENT_READ).polling();
+    wait.at_most(LAST_OUTCOME).until_quietly(|| false);
+    true
 }

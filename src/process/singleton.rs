@@ -188,12 +188,17 @@ pub fn enter(take_over: fn(Singleton) -> Result<Gid>) -> Result<()> {
 /// the jobs of the time between the two. So it waits until that time has passed.
 fn await_clock_of_predecessor() -> Result<()> {
     let last = shmem::server().takeovers.last_member.load(SeqCst);
-    let predecessor = shmem::reports().health.of(MemberId(last as u16));
-    let (Some(ahead), begun) = (predecessor.clock_ahead, Instant::now()) else {
+    // A member that has started since the last takeover does not know whose that was.
+    let rows = shmem::reports().health.get().into_iter();
+    let former = rows.filter(|row| last == 0 || u32::from(row.id) == last);
+    let fastest = former
+        .filter_map(|row| Some((row.clock_ahead?, row.id)))
+        .max();
+    let (Some((ahead, member)), begun) = (fastest, Instant::now()) else {
         return Ok(());
     };
     let news = format!(
-        "the clock of member {last}, which has run this background worker, is {} s ahead",
+        "the clock of member {member}, which may have run this background worker, is {} s ahead",
         ahead.as_secs()
     );
     if ahead > CLOCK_WAIT_MAX {

@@ -16,9 +16,9 @@ done
 at_exit=('crash d' "${at_exit[@]}")
 
 store() { ip netns pids "${net}d" | xargs -r -I PID grep -lsx weed /proc/PID/comm | cut -d / -f 3; }
-in_bucket() { # method, path
-	on d curl -sSfk --noproxy '*' -m 10 -X "$1" --aws-sigv4 aws:amz:here:s3 -u key:secret \
-		-H "x-amz-content-sha256: $(sha256sum </dev/null | cut -d ' ' -f 1)" "https://d:8334/backups$2"
+make_bucket() {
+	on d curl -sSfk --noproxy '*' -m 10 -X PUT --aws-sigv4 aws:amz:here:s3 -u key:secret \
+		-H "x-amz-content-sha256: $(sha256sum </dev/null | cut -d ' ' -f 1)" "https://d:8334/backups"
 }
 serve() {
 	mkdir "$work/store"
@@ -28,7 +28,7 @@ serve() {
 	ip netns exec "${net}d" weed server -dir="$work/store" -ip=10.0.0.4 -master.volumeSizeLimitMB=256 -volume.max=20 \
 		-s3 -s3.port.https=8334 -s3.config="$work/s3.json" -s3.key.file="$work/key" -s3.cert.file="$work/certificate" \
 		>"$work/store.log" 2>&1 &
-	at_last in_bucket PUT ''
+	at_last make_bucket
 }
 step "an S3 server has a bucket" logged serve
 cat >"$homes/bucket.conf" <<'CONF'
@@ -95,14 +95,16 @@ step "a store that hangs shows in the status, and no restart begins" frozen
 thawed() { store | xargs kill -CONT && is_sound; }
 step "the status is clean when it is back" thawed
 
+has_backups() { [ "$(grep -c 'took a diff backup' "$homes/a/log")" = "$1" ]; }
+# With this limit, pgBackRest drops a segment and reports success.
 with_gap() {
-	local file
-	archived && file=$(in_bucket GET '?prefix=group/archive/' | grep -oE "group/archive/[^<]*/$segment-[^<]*") &&
-		in_bucket DELETE "/$file" && archived || return 1
-	refused 'has a gap' on d pgr backup verify "${bucket[@]}" || grep -q 'archive has a gap' "$homes/a/log" || return 1
-	halt a && boot a && says a 'took a diff backup' && is_sound && archived &&
-		prints 'right checksums' d pgr backup verify "${bucket[@]}"
+	echo archive-push-queue-max=1 >>"$homes/bucket.conf" && archived &&
+		sed -i '$d' "$homes/bucket.conf" && archived || return 1
+	says a 'the archive has a gap at segment' && at_last has_backups 2 && is_sound && archived &&
+		prints 'right checksums' d pgr backup verify "${bucket[@]}" &&
+		gives 2 count_periods
 }
+count_periods() { on d pgr backup list "${bucket[@]}" | grep -c '^restores'; }
 step "a gap in the archive starts a new backup" logged with_gap
 
 copy() { on d pgr run -D data --health off "${bucket[@]}" --backup-interval off --group copy --restore main "$@"; }

@@ -80,13 +80,13 @@ counted() { awk "$1 {sum += $2} END {print sum + 0}" "$work/counts"; } # lines, 
 
 # The session's test of its connection would go on passing there.
 cut_off() {
-	local session alone
+	local session alone i
 	on d psql -XAtq -h 127.0.0.1 -U postgres app -c 'SELECT inet_server_addr()' -c 'SELECT pg_sleep(600)' \
 		>"$work/session" 2>&1 &
 	session=$!
 	at_last test -s "$work/session" && alone=$(head -n 1 "$work/session") || return 1
-	for name in 0 1 2; do
-		[ "10.0.0.$((name + 1))" = "$alone" ] || crash "${machines[name]}" || return 1
+	for i in 0 1 2; do
+		[ "10.0.0.$((i + 1))" = "$alone" ] || crash "${machines[i]}" || return 1
 	done
 	at_last grep -q 'connection to server was lost' "$work/session" && ! wait "$session"
 }

@@ -129,6 +129,7 @@ impl Peers {
     /// Whether a connection with a member has lost packets since the last call.
     pub fn have_lost_packets(&mut self) -> bool {
         let has_lost = |id: &&ConnId| self.conns.get_mut(id).is_some_and(Conn::has_retransmitted);
+        // Each connection must be asked, because that resets its count.
         self.up.values().filter(has_lost).count() > 0
     }
 

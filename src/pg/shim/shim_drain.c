@@ -10,10 +10,6 @@
 #include "storage/proc.h"
 #include "utils/guc.h"
 #include "utils/snapmgr.h"
-#include "utils/wait_event.h"
-
-/* The time that a client gets to read the outcome of its last transaction. */
-#define LAST_OUTCOME_MS 300
 
 /* Rust */
 extern bool pgr_turns_away(void);
@@ -48,9 +44,6 @@ pgr_end_if_idle(void)
 	if (MyBackendType != B_BACKEND || IsTransactionOrTransactionBlock() || pgr_in_batch ||
 		!pgr_ends_session(application_name))
 		return;
-
-	/* Some drivers that read an outcome and this error at once report only the error. */
-	WaitLatch(NULL, WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, LAST_OUTCOME_MS, WAIT_EVENT_CLIENT_READ);
 	ereport(FATAL,
 			errcode(ERRCODE_ADMIN_SHUTDOWN),
 			errmsg("terminating connection because this member is about to stop"),

@@ -433,6 +433,8 @@ impl Scheduler {
                 "--repo1-bundle",
                 "--start-fast",
                 "--no-expire-auto",
+                // Without a retention, pgBackRest warns that nothing will ever expire.
+                "--repo1-retention-full=9999999",
             ])
             .arg(format!("--type={kind}"))
             .arg(format!("--annotation={TIME_BEFORE}={}", clock.now))
