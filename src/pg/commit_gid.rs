@@ -29,7 +29,7 @@ pub fn set(group_id: u64, first: Commit, last: Commit) {
 }
 
 /// Writes a record at which recovery stops if it would stop before this commit. That is for work
-/// that redo can't take back.
+/// that redo can't take back. The GID is 0 for work that is not replicated.
 pub fn mark(commit: Commit) -> Result<()> {
     // SAFETY: outside of recovery and of critical sections.
     guard::call0(|e| unsafe { sys::pgr_shim_mark_commit(commit.gid.0, commit.time, e) })

@@ -34,6 +34,25 @@ enum Handover {
 /// The drain is then left to [`interrupt::undo`] and to signals, until [`interrupt::settle`].
 pub fn drain(target: &TargetServer, grace: Duration, timeout: Duration, force: bool) -> Result<()> {
     let (begun, target) = (Instant::now(), target.clone().in_one_session());
+    if let Some(id) = step_back(&target, grace, timeout, force)? {
+        let left = timeout.saturating_sub(begun.elapsed());
+        if let Err(why) = await_transactions(&target.of_member(id), left) {
+            println!("a stop would have to wait for transactions: {why}");
+        }
+        println!("member {id} is drained");
+    }
+    Ok(())
+}
+
+/// The same without the wait for open transactions. Returns the member's number, unless it has no
+/// duties.
+pub fn step_back(
+    target: &TargetServer,
+    grace: Duration,
+    timeout: Duration,
+    force: bool,
+) -> Result<Option<u16>> {
+    let (begun, target) = (Instant::now(), target.clone().in_one_session());
     let left = || timeout.saturating_sub(begun.elapsed());
     let spare = move |session: &mut Connection| match Report::ask(session)? {
         report if force || others_are_a_majority(&report) => Ok(report),
@@ -49,7 +68,7 @@ pub fn drain(target: &TargetServer, grace: Duration, timeout: Duration, force: b
             "member {id} is {}, and has nothing to hand over",
             report.state
         );
-        return Ok(());
+        return Ok(None);
     }
     let target = target.of_member(id);
     let look = || {
@@ -84,11 +103,7 @@ pub fn drain(target: &TargetServer, grace: Duration, timeout: Duration, force: b
         println!("member {id} stays in service until another drain has ended");
         await_turn(&target)?;
     }
-    if let Err(why) = await_transactions(&target, left()) {
-        println!("a stop would have to wait for transactions: {why}");
-    }
-    println!("member {id} is drained");
-    Ok(())
+    Ok(Some(id))
 }
 
 /// Of members that drain at once, the one with the lowest number goes first. A drain from before
@@ -165,7 +180,7 @@ fn set(session: &mut Connection, value: &str) -> Answer<()> {
 }
 
 /// Waits for those that are open now. A pool may begin new ones for ever.
-fn await_transactions(target: &TargetServer, timeout: Duration) -> Answer<()> {
+pub fn await_transactions(target: &TargetServer, timeout: Duration) -> Answer<()> {
     let open = |session: &mut Connection| {
         let rows = (session.hide_other_members())
             .and_then(|()| session.query(TRANSACTIONS))

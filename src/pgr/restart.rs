@@ -17,7 +17,7 @@ use crate::target::{Answer, RESTART, SUPERVISED, TargetServer};
 use crate::{drain, interrupt, wait};
 use local_group::libpq::{Connection, Conninfo};
 use local_group::{LocalGroupError, Result};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// An archive gets this long to show that it works.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -163,13 +163,12 @@ fn check(session: &mut Connection, report: &Report) -> Answer<Ready> {
 fn take_turn(id: u16, member: &TargetServer, flags: &Restart) -> Result<()> {
     let [grace, timeout] = [flags.grace, flags.timeout].map(Duration::from_secs);
     let force = flags.force;
-    let (begun, limit) = (Instant::now(), timeout.min(sessions::PLANNED));
-    drain::drain(member, grace, limit, force)?;
+    let limit = timeout.min(sessions::PLANNED);
+    if drain::step_back(member, grace, limit, force)?.is_some() {
+        println!("member {id} is drained");
+    }
     if let Some(departure) = Departure::ask(member) {
-        let deadline = limit
-            .saturating_sub(begun.elapsed())
-            .max(sessions::UNPLANNED);
-        departure.see_off(member, deadline, |news| println!("member {id}: {news}"));
+        departure.see_off(member, limit, |news| println!("member {id}: {news}"));
     }
     let ask = move |session: &mut Connection| request(session, id, force);
     let outcome = interrupt::hold(|| wait::until(member, Duration::ZERO, ask))

@@ -1,14 +1,14 @@
 //! Lets the clients of a member go before its server is stopped, so that no transaction is cut.
 
 use crate::target::{Answer, TargetServer};
-use crate::wait;
+use crate::{drain, wait};
 use local_group::libpq::Connection;
 use std::time::Duration;
 
 /// How long open transactions get on a member that was drained for its stop.
 pub const PLANNED: Duration = Duration::from_secs(60);
 /// How long they get otherwise. A container is killed ten seconds after its signal.
-pub const UNPLANNED: Duration = Duration::from_secs(3);
+const UNPLANNED: Duration = Duration::from_secs(3);
 
 /// The function is missing while a member runs an earlier release.
 const MEMBER: &str = "SELECT state IN ('draining', 'drained'),
@@ -22,7 +22,7 @@ const CLIENTS: &str = "SELECT format('%s at %s', pid, backend_start) FROM pg_sta
 
 /// What a member says about its stop.
 pub struct Departure {
-    pub is_drained: bool,
+    is_drained: bool,
     pool_timeout: Duration,
     can_end_sessions: bool,
 }
@@ -39,13 +39,19 @@ impl Departure {
         })
     }
 
+    /// Lets a drain count only on this condition.
+    pub fn planned_if(self, condition: bool) -> Departure {
+        let is_drained = self.is_drained && condition;
+        Departure { is_drained, ..self }
+    }
+
     /// How long open transactions get.
     pub fn deadline(&self) -> Duration {
         if self.is_drained { PLANNED } else { UNPLANNED }
     }
 
     /// Gives pools their time to leave. That helps only if new connections go elsewhere.
-    pub fn await_pools(&self, target: &TargetServer) -> Answer<()> {
+    fn await_pools(&self, target: &TargetServer) -> Answer<()> {
         if !self.is_drained || self.pool_timeout.is_zero() {
             return Ok(());
         }
@@ -59,9 +65,9 @@ impl Departure {
 
     /// Ends each session between two transactions. Until the shared session of `target` ends, no
     /// client can begin another one. The error tells what the stop is going to cut.
-    pub fn end_sessions(&self, target: &TargetServer, deadline: Duration) -> Answer<()> {
+    fn end_sessions(&self, target: &TargetServer, deadline: Duration) -> Answer<()> {
         if !self.can_end_sessions {
-            return Ok(());
+            return drain::await_transactions(target, deadline);
         }
         let present = wait::until(target, Duration::ZERO, |session| {
             (session.execute("SELECT pg_replication_end_sessions()")).map_err(|e| e.message)?;
@@ -76,7 +82,7 @@ impl Departure {
         })
     }
 
-    /// Does both, and tells of those who have stayed.
+    /// Lets the pools leave, ends the other sessions, and tells of those who have stayed.
     pub fn see_off(&self, target: &TargetServer, deadline: Duration, tell: impl Fn(&str)) {
         if let Err(why) = self.await_pools(target) {
             tell(&format!("replication_pool_timeout is over: {why}"));

@@ -163,6 +163,7 @@ fn utility(
     if whole_server::run(statement, text, top_level)? {
         return Ok(None);
     }
+    whole_server::mark_local_drop(statement)?;
     if !membership::enabled() {
         server_wide::begin(statement, context)?;
     }

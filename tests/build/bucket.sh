@@ -87,11 +87,13 @@ step "pgr backup verify restores beside a member, and leaves nothing" verified
 step "it takes no folder that has files" refused 'must be empty' on a pgr backup verify "${bucket[@]}" --scratch data
 
 frozen() {
+	on b pgr wait -D data --members 4 --timeout 33 2>"$work/waiting" &
 	store | xargs kill -STOP && logged switch &&
 		refused 'its shutdown would wait for its archive' on a pgr restart -D data &&
 		at_last refused 'member . fails to archive its WAL: [0-9]+ files wait' status
 }
 step "a store that hangs shows in the status, and no restart begins" frozen
+step "a command that waits says what for" at_last grep -q 'still at it after 30 s: only 3 of 4' "$work/waiting"
 thawed() { store | xargs kill -CONT && is_sound; }
 step "the status is clean when it is back" thawed
 
@@ -107,10 +109,46 @@ with_gap() {
 count_periods() { on d pgr backup list "${bucket[@]}" | grep -c '^restores'; }
 step "a gap in the archive starts a new backup" logged with_gap
 
+with_loss() {
+	local stanza backup
+	read -r stanza _ <"${data_of[a]}/pgr.stanza" &&
+		backup=$(on d pgr backup list "${bucket[@]}" | grep -oE '^[0-9-]+F ') &&
+		on d pgbackrest repo-rm --config="$homes/bucket.conf" --recurse "backup/$stanza/${backup% }/bundle" &&
+		prints "^files of backup $backup" d pgr backup list "${bucket[@]}" &&
+		prints '^took a full backup' a pgr backup now -D data
+}
+step "a backup whose files are gone gives way to a full one" logged with_loss
+unopenable() {
+	local file
+	# The member's own workers may try to enter it, too.
+	declares "$homes/a/log" Restart
+	ask a 'CREATE DATABASE damaged' &&
+		file=${data_of[a]}/base/$(ask a "SELECT oid FROM pg_database WHERE datname = 'damaged'")/PG_VERSION &&
+		ask a CHECKPOINT && mv "$file" "$work/version" && on a pgr backup now -D data &&
+		refused 'checking the databases: database damaged' on d pgr backup verify "${bucket[@]}" &&
+		mv "$work/version" "$file" && ask a 'DROP DATABASE damaged' && on a pgr backup now -D data
+}
+step "pgr backup verify fails if a database does not open" logged unopenable
+
+# The member commits in a database of its own after the target, before it applies an earlier row.
+behind() {
+	local moment own=(on a psql -U postgres own -c) point="'replication-apply'"
+	on a psql -U postgres app -c 'SET replication_local_databases = own' -c 'CREATE DATABASE own' &&
+		"${own[@]}" "CREATE EXTENSION injection_points; SELECT injection_points_attach($point, 'wait')" &&
+		ask b "SELECT pg_sleep_until(now() + '2s')" && ask b 'INSERT INTO items VALUES (2)' &&
+		moment=$(ask b 'SELECT pg_replication_now()') && "${own[@]}" 'CREATE TABLE later ()' &&
+		"${own[@]}" "SELECT injection_points_detach($point), injection_points_wakeup($point)" &&
+		is_whole && at_last archived &&
+		refused 'short of its target' on d pgr backup verify "${bucket[@]}" --to "$moment"
+}
+step "a restore that would end short of its target is refused" logged behind
+
 copy() { on d pgr run -D data --health off "${bucket[@]}" --backup-interval off --group copy --restore main "$@"; }
+# A backup's end is known only to the second.
 restored() {
 	local moment
-	ask a 'CREATE DATABASE shop' && moment=$(ask a 'SELECT pg_replication_now()') &&
+	ask a 'CREATE DATABASE shop' && ask a "SELECT pg_sleep_until(now() + '2s')" &&
+		moment=$(ask a 'SELECT pg_replication_now()') &&
 		ask a 'DROP DATABASE shop' && archived && new_log d || return 1
 	copy --restore-to "$moment" >>"$homes/d/log" 2>&1 &
 	says d 'of group copy is online' && on d psql -U postgres shop -c SELECT && signal TERM d && wait $!
@@ -131,3 +169,12 @@ changed() {
 		attempt a pgr restart -D data --grace 0
 }
 step "one edit on each machine changes the secret" changed
+
+# The session ends only with its server.
+unplanned() {
+	attempt a pgr config set replication_pool_timeout 1h -D data || return 1
+	on d psql -h b -U postgres app -c 'SELECT pg_sleep(3600)' >>"$work/log" 2>&1 &
+	at_last answers b "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'" 1 &&
+		halt b && says b 'the stop cuts transactions: 1 '
+}
+step "a signal without a drain gives pools no time" unplanned

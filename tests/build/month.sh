@@ -202,6 +202,8 @@ not_again() {
 		gives $'104\n104\n104' each orders a b c && ! grep restoring "$homes"/[ab]/log
 }
 step "the same command restores neither a wiped first peer nor one that restarts" not_again
+step "members that have joined know what their group was restored from" \
+	cmp "${data_of[b]}/pgr.restored" "${data_of[c]}/pgr.restored"
 step "a second restore does not join the group of the first" refused 'member of the live group main2' \
 	on d timeout 120 pgr run -D again --peers b,c --advertise 10.0.0.4 --secret-file secret \
 	--backup-dir /mnt/backups --group main3 --restore main

@@ -23,6 +23,8 @@ pub const INVITATION: &str = "pg_group.invitation";
 /// A file by which `pgr run` marks data that is to begin a group, until that has all databases.
 /// Without a state, a group log there is only what a broken START REPLICATION has left.
 pub const FORMING: &str = "pgr.forming";
+/// A file in which `pgr run` says what the data was restored from. It goes with the data.
+pub const RESTORED: &str = "pgr.restored";
 
 /// Subdirectory for the files that belong to this server as a member.
 pub const DIR: &str = "pg_group";

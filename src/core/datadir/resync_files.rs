@@ -55,7 +55,7 @@ const CONTROL_FILE: &str = "pg_control";
 
 /// What is replaced. The rest of a data directory is the member's own configuration, or belongs to
 /// the server as it runs.
-const DATA: [&str; 26] = [
+const DATA: [&str; 27] = [
     VERSION,
     GLOBAL,
     "backup_label",
@@ -82,6 +82,7 @@ const DATA: [&str; 26] = [
     "pg_twophase",
     WAL,
     "pg_xact",
+    super::group_file::RESTORED,
 ];
 
 /// Takes no connections, so as a rule it is as initdb has made it.

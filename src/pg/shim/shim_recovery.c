@@ -107,21 +107,22 @@ pgr_stops_before_mark(XLogReaderState *record, TimestampTz *time)
 {
 	const xl_restore_point *mark = (const xl_restore_point *) XLogRecGetData(record);
 	PgrRecoveryTarget wanted = target();
-	PgrEndRecord found = {.is_in_order = true};
+	PgrEndRecord found = {0};
 
 	if (XLogRecGetRmid(record) != RM_XLOG_ID ||
 		(XLogRecGetInfo(record) & ~XLR_INFO_MASK) != XLOG_RESTORE_POINT ||
 		strncmp(mark->rp_name, MARK_PREFIX, strlen(MARK_PREFIX)) != 0)
 		return false;
 	found.gid = strtou64(mark->rp_name + strlen(MARK_PREFIX), NULL, 10);
+	found.is_in_order = found.gid != 0;
 	found.time = found.first_time = mark->rp_time;
 	if (!pgr_passes_target(&wanted, &found, wanted.is_time &&
 						   (wanted.is_inclusive ? found.time > wanted.time : found.time >= wanted.time)))
 		return false;
 	*time = found.time;
 	ereport(LOG,
-			errmsg("recovery stopping before GID " UINT64_FORMAT ", which drops a database, time %s",
-				   found.gid, timestamptz_to_str(found.time)));
+			errmsg("recovery stopping before the drop of a database or tablespace, time %s",
+				   timestamptz_to_str(found.time)));
 	return true;
 }
 

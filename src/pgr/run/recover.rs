@@ -92,8 +92,8 @@ impl Recovery<'_> {
         let step = "logging in to the restored server, for which POSTGRES_USER and \
                     POSTGRES_PASSWORD must be those of the old group";
         let mut session = server.session_or_refusal()?.map_err(during(step))?;
-        way.check(&mut session)?;
-        build_indexes(&mut session).map_err(during("looking for unbuilt indexes"))?;
+        way.check(&mut session, &self.data.path.join("pgr.wal"))?;
+        build_indexes(&mut session, self.is_trial).map_err(during("checking the databases"))?;
         server.stop()
     }
 }
@@ -137,13 +137,16 @@ fn forget_other_machine(data: &Path) -> std::io::Result<()> {
 }
 
 /// A member that is behind builds large indexes after later commits. So its backup can lack an
-/// index that the group had at the target.
-fn build_indexes(session: &mut Connection) -> libpq::Result<()> {
+/// index that the group had at the target. A trial fails for a database that does not open.
+fn build_indexes(session: &mut Connection, is_trial: bool) -> libpq::Result<()> {
     let open = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
     for row in session.query(open)? {
         let name = row.text(0);
         let mut database = match Connection::open(&session.same_server().with("dbname", name)) {
             Ok(database) => database,
+            Err(error) if is_trial => {
+                return Err(libpq::Error::new(format!("database {name}: {error}")));
+            }
             Err(error) => {
                 say(&format!(
                     "warning: the indexes of database {name} are not checked: {error}"

@@ -8,10 +8,7 @@ use super::options::Options;
 use crate::environment::wrong;
 use crate::new_member::during;
 use local_group::Result;
-use pgr_core::datadir::group_file::{self, State};
-
-/// The file that says what a folder was restored from. Members that join get it with their copy.
-const RESTORED: &str = "pgr.restored";
+use pgr_core::datadir::group_file::{self, RESTORED, State};
 
 pub fn note_restore(data: &Data, source: &RestoreSource) -> Result<()> {
     group_file::replace(&data.path, RESTORED, format!("{source}\n").as_bytes())

@@ -8,7 +8,7 @@ use super::watch::Watch;
 use super::{backup, secret, tls};
 use crate::drain;
 use crate::new_member::{during, program};
-use crate::sessions::{Departure, PLANNED, UNPLANNED};
+use crate::sessions::Departure;
 use crate::survey::Disk;
 use crate::target::{Answer, Kept, RESTART, SUPERVISED, TargetServer};
 use crate::wait::{POLL_INTERVAL, pause_after};
@@ -97,17 +97,14 @@ fn dead_postmaster(data: &Path) -> Option<String> {
 /// That is a fast shutdown, unless the server restarts after a crash or with a new copy. It then
 /// has no clients, and a fast shutdown would wait for its recovery to notice the signal.
 pub fn prepare_stop(target: &TargetServer) -> Signal {
+    // The handover drains the member, too, but only an earlier drain shows that there is time.
     // `pgr restart` has seen the clients off before it has asked.
-    let is_planned = is_stopping() && Departure::ask(target).is_some_and(|it| it.is_drained);
+    let departure = Departure::ask(target).map(|departure| departure.planned_if(is_stopping()));
     if let Err(why) = drain::before_stop(target) {
         say(&format!("stopping without a complete handover: {why}"));
     }
-    match Departure::ask(target) {
-        Some(departure) if is_stopping() => {
-            departure.see_off(target, if is_planned { PLANNED } else { UNPLANNED }, say);
-        }
-        Some(departure) => drop(departure.end_sessions(target, UNPLANNED)),
-        None => {}
+    if let Some(departure) = departure {
+        departure.see_off(target, departure.deadline(), say);
     }
     match target.entrance().map(|ready| Connection::ping(&ready)) {
         Ok(Ok(Ping::Closed | Ping::Silent)) => Signal::SIGQUIT,

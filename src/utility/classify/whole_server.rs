@@ -3,11 +3,15 @@
 
 use super::nodes::{node, nodes};
 use crate::commands::start_stop;
-use crate::pg::backend;
+use crate::pg::commit_gid::{self, Commit};
 use crate::pg::guard::Result;
 use crate::pg::sys;
+use crate::pg::{backend, decoding, shmem};
+use crate::process::databases::has_group;
+use crate::process::group_time;
 use crate::utility::databases::{self, Statement};
 use crate::worker::two_phase;
+use pgr_core::ids::Gid;
 use std::ffi::CStr;
 
 /// Returns true if the statement is such a one, and is done.
@@ -60,4 +64,29 @@ pub(super) fn run(statement: *mut sys::Node, text: &CStr, top_level: bool) -> Re
         };
         databases::run(about, &*statement, text, top_level)
     }
+}
+
+/// Lets recovery to a time stop before this server drops a database or tablespace of its own. It
+/// would pass the commit, as it does all commits beside the order.
+pub(super) fn mark_local_drop(statement: *mut sys::Node) -> Result<()> {
+    // SAFETY: PostgreSQL passes a statement.
+    let tag = unsafe { (*statement).type_ };
+    if !matches!(tag, sys::T_DropdbStmt | sys::T_DropTableSpaceStmt)
+        || shmem::try_shared().is_none()
+        || !has_group()
+        || decoding::is_in_recovery()
+    {
+        return Ok(());
+    }
+    if tag == sys::T_DropdbStmt {
+        // SAFETY: the cast is to what the tag says, and the grammar demands a name.
+        let name = unsafe { CStr::from_ptr((*statement.cast::<sys::DropdbStmt>()).dbname) };
+        if crate::pg::names::plain(sys::DatabaseRelationId, name)?.is_none() {
+            return Ok(());
+        }
+    }
+    commit_gid::mark(Commit {
+        gid: Gid::ZERO,
+        time: group_time::recovery_target() + 1,
+    })
 }

@@ -250,18 +250,31 @@ fn a_restore_to_just_before_the_drop_of_a_database_has_it() {
         "CREATE TABLE items AS SELECT 1",
     );
     let server = group.member(3).expect("member");
+    let mut own = super::session(&group, 3, "SET replication_local_databases = own");
+    run(&mut own, "CREATE DATABASE own");
+    run(
+        &mut super::connect(&group, 3, "own"),
+        "CREATE TABLE items AS SELECT 1",
+    );
     let (gid, _) = insert(&group, 3, 0..1);
     base_backup(server, "backup", &[]).expect("a backup");
     let time = text(&mut group.client(3), "pg_replication_now()");
     group.execute(1, "DROP DATABASE shop");
     insert(&group, 3, 1..2);
+    let later = text(&mut own, "pg_replication_now()");
+    run(&mut own, "DROP DATABASE own");
+    insert(&group, 3, 2..3);
     await_archived(server);
-    for target in [format!("time = '{time}'"), format!("gid = {gid}")] {
+    for (target, database) in [
+        (format!("time = '{time}'"), "shop"),
+        (format!("gid = {gid}"), "shop"),
+        (format!("time = '{later}'"), "own"),
+    ] {
         let settings = format!(
             "recovery_target_{target}\nrecovery_target_timeline = current\nrecovery_target_action = promote"
         );
         assert_eq!(
-            restored_value(server, "backup", &settings, "shop", COUNT),
+            restored_value(server, "backup", &settings, database, COUNT),
             1,
             "{target}"
         );

@@ -2,7 +2,7 @@
 
 use super::continuity::unbroken_runs;
 use super::moment::Moment;
-use super::reach::{last_commit, segment};
+use super::reach::{Reader, segment};
 use super::repository::Repository;
 use super::restore::is_meant;
 use super::stanza::{Backup, Stanza};
@@ -65,14 +65,26 @@ fn print_stanza(repository: &Repository, stanza: &Stanza, scratch: &Path) -> Res
     let mut table = vec![["backup", "type", "end", "GID"].map(String::from).to_vec()];
     table.extend(stanza.backups.iter().map(row));
     print_table(&table);
+    let mut whole = Vec::new();
+    for backup in &stanza.backups {
+        match repository.has_files(stanza, backup)? {
+            true => whole.push(backup),
+            false => println!("files of backup {} are gone", backup.label),
+        }
+    }
     for run in unbroken_runs(repository.archived(stanza, "")?) {
         let begins_here = |backup: &&Backup| {
             (run.iter()).any(|file| segment(file) == Some(&backup.first_segment))
         };
-        let Some(first) = stanza.backups.iter().find(begins_here) else {
+        let Some(first) = whole.iter().copied().find(begins_here) else {
             continue;
         };
-        let last = last_commit(repository, stanza, &run, first, scratch);
+        let last = Reader {
+            repository,
+            stanza,
+            scratch,
+        }
+        .last_commit(&run, first);
         empty(scratch, None).map_err(during("emptying the scratch folder"))?;
         match last?.filter(|last| last.time > first.earliest()) {
             Some(last) => println!(

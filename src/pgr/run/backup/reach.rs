@@ -14,6 +14,7 @@ use std::process::Command;
 
 /// The length of a segment's name.
 const NAME_BYTES: usize = 24;
+const TIMELINE_BYTES: usize = 8;
 
 /// The record of a replicated commit.
 #[derive(PartialEq, Eq, Debug)]
@@ -23,59 +24,108 @@ pub struct Commit {
     pub lsn: String,
 }
 
-/// The last commit in these `files` of the archive since a backup has begun. Segments are put into
-/// `scratch`.
-pub fn last_commit(
-    repository: &Repository,
-    stanza: &Stanza,
-    files: &[String],
-    since: &Backup,
-    scratch: &Path,
-) -> Result<Option<Commit>> {
-    let (step, folder) = (
-        format!("reading the WAL of stanza {}", stanza.name),
-        stanza.archive_path(),
-    );
-    // A record may go on in the next segment, so that one is kept.
-    let mut next: Option<String> = None;
-    for file in files.iter().rev() {
-        let Some(name) = segment(file).filter(|name| **name >= *since.first_segment) else {
-            continue;
-        };
-        let stored = repository.run("repo-get", &stanza.name, &[&format!("{folder}/{file}")])?;
-        let mut content = unpacked(file, stored)?;
-        File::create(scratch.join(name))
-            .and_then(|mut copy| io::copy(&mut content, &mut copy))
-            .map_err(during(&step))?;
+/// Reads the WAL of a stanza. Segments are put into `scratch`.
+pub struct Reader<'a> {
+    pub repository: &'a Repository,
+    pub stanza: &'a Stanza,
+    pub scratch: &'a Path,
+}
+
+impl Reader<'_> {
+    /// The last commit in these sorted `files` of the archive since a backup has begun.
+    pub fn last_commit(&self, files: &[String], since: &Backup) -> Result<Option<Commit>> {
+        let segments = segments(files, &since.first_segment);
+        for at in (0..segments.len()).rev() {
+            if let Some(commit) = self.commits(&segments[at..])?.pop() {
+                return Ok(Some(commit));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first commit that begins at this LSN or later. `first` is its segment on any timeline.
+    pub fn next_commit(&self, first: &str, lsn: &str) -> Result<Option<Commit>> {
+        let files = self.repository.archived(self.stanza, "")?;
+        let mut segments = segments(&files, "");
+        segments.retain(|(name, _)| name.get(TIMELINE_BYTES..) >= first.get(TIMELINE_BYTES..));
+        for at in 0..segments.len() {
+            let mut commits = self.commits(&segments[at..])?.into_iter();
+            if let Some(commit) = commits.find(|commit| number(&commit.lsn) >= number(lsn)) {
+                return Ok(Some(commit));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The commits from the first of these segments on. A record may go on in the second one, so
+    /// that is read, too.
+    fn commits(&self, segments: &[(&str, &str)]) -> Result<Vec<Commit>> {
+        let step = format!("reading the WAL of stanza {}", self.stanza.name);
+        let pair = &segments[..segments.len().min(2)];
+        for old in fs::read_dir(self.scratch).map_err(during(&step))?.flatten() {
+            if pair.iter().all(|(name, _)| old.file_name() != *name) {
+                fs::remove_file(old.path()).map_err(during(&step))?;
+            }
+        }
+        for (name, file) in pair
+            .iter()
+            .filter(|(name, _)| !self.scratch.join(name).exists())
+        {
+            let path = format!("{}/{file}", self.stanza.archive_path());
+            let stored = self
+                .repository
+                .run("repo-get", &self.stanza.name, &[&path])?;
+            let mut content = unpacked(file, stored)?;
+            File::create(self.scratch.join(name))
+                .and_then(|mut copy| io::copy(&mut content, &mut copy))
+                .map_err(during(&step))?;
+        }
         let mut dump = program("pg_waldump")?;
-        dump.args(["--rmgr=Transaction", "--path"]).arg(scratch);
-        dump.arg(name)
-            .args(&next)
+        dump.args(["--rmgr=Transaction", "--path"])
+            .arg(self.scratch);
+        dump.args(pair.iter().map(|(name, _)| name))
             .env("TZ", "UTC")
             .env("LC_ALL", "C");
         let dumped = children::capture(&step, &mut dump, None)?;
         if !dumped.status.success() && !is_end_of_wal(&dumped.stderr) {
-            let why = format!("segment {name}: {} ({})", dumped.stderr, dumped.status);
+            let why = format!(
+                "segment {}: {} ({})",
+                pair[0].0, dumped.stderr, dumped.status
+            );
             return Err(during(&step)(why));
         }
         let lines = BufReader::new(dumped.stdout)
             .split(b'\n')
             .map_while(io::Result::ok);
-        let commits = lines.filter_map(|line| Commit::parse(&String::from_utf8_lossy(&line)));
-        if let Some(commit) = commits.last() {
-            return Ok(Some(commit));
-        }
-        if let Some(used) = next.replace(name.into()).filter(|used| used != name) {
-            fs::remove_file(scratch.join(used)).map_err(during(&step))?;
-        }
+        Ok(Vec::from_iter(lines.filter_map(|line| {
+            Commit::parse(&String::from_utf8_lossy(&line))
+        })))
     }
-    Ok(None)
+}
+
+/// The names of the segments from `first` on, each with its file.
+fn segments<'a>(files: &'a [String], first: &str) -> Vec<(&'a str, &'a str)> {
+    let all = files
+        .iter()
+        .filter_map(|file| Some((segment(file)?, file.as_str())));
+    let mut wanted = Vec::from_iter(all.filter(|(name, _)| *name >= first));
+    wanted.dedup_by_key(|(name, _)| *name);
+    wanted
+}
+
+fn number(lsn: &str) -> Option<[u32; 2]> {
+    let (high, low) = lsn.split_once('/')?;
+    Some([
+        u32::from_str_radix(high, 16).ok()?,
+        u32::from_str_radix(low, 16).ok()?,
+    ])
 }
 
 /// Whether `pg_waldump` has failed only for want of records: no whole one begins in the segments,
-/// or zeros follow the last one.
+/// zeros follow the last one, or the archive has a gap between the segments.
 fn is_end_of_wal(error: &str) -> bool {
     error.contains("could not find a valid record after")
+        || error.contains("could not find file")
         || error.contains("invalid record length at") && error.ends_with("got 0")
 }
 

@@ -115,6 +115,29 @@ impl Repository {
         (files.collect::<io::Result<_>>()).map_err(during(&format!("listing {path}")))
     }
 
+    /// Whether the files of a backup, and of those that it rests on, are there by their size. Only
+    /// a restore shows that they are right.
+    pub fn has_files(&self, stanza: &Stanza, backup: &Backup) -> Result<bool> {
+        let path = format!("backup/{}/{}", stanza.name, backup.label);
+        let listed = self.run(
+            "repo-ls",
+            &stanza.name,
+            &["--recurse", "--output=json", &path],
+        )?;
+        let files: BTreeMap<String, Value> = serde_json::from_reader(io::BufReader::new(listed))
+            .map_err(during(&format!("listing {path}")))?;
+        let bytes: u64 = files
+            .values()
+            .filter_map(|file| file["size"].as_u64())
+            .sum();
+        let prior = |label: &String| stanza.backups.iter().find(|old| old.label == *label);
+        match backup.prior.as_ref().map(prior) {
+            _ if bytes < backup.bytes => Ok(false),
+            None => Ok(true),
+            Some(prior) => prior.map_or(Ok(false), |prior| self.has_files(stanza, prior)),
+        }
+    }
+
     /// `data` is any data directory; pgBackRest only asks for one.
     pub fn delete(&self, stanza: &Name, data: &Path) -> Result<()> {
         // This command concerns only the machine, and refuses a repository.
@@ -206,6 +229,8 @@ fn backup(info: &Value) -> Option<Backup> {
         start,
         stop: start + (info["timestamp"]["stop"].as_i64()? - own_start),
         own_start,
+        bytes: info["info"]["repository"]["delta"].as_u64().unwrap_or(0),
+        prior: info["prior"].as_str().map(Into::into),
         last_commit: time(LAST_COMMIT),
         misdated: note(MISDATED).and_then(period),
         first_segment: info["archive"]["start"].as_str()?.into(),

@@ -3,7 +3,7 @@
 use super::archive::shell_command;
 use super::moment::Moment;
 use super::plan::{BackupPlan, Goal, RestoreSource};
-use super::reach::{Commit, last_commit};
+use super::reach::{Commit, Reader};
 use super::repository::{PROGRAM, Repository};
 use super::stanza::{Backup, Name, Stanza, groups_since, spelled};
 use crate::new_member::{during, empty};
@@ -22,7 +22,7 @@ use std::path::Path;
 pub struct Restore<'a> {
     repository: &'a Repository,
     goal: Goal,
-    stanza: Name,
+    stanza: Stanza,
     label: String,
     /// The archive has this GID.
     gid: u64,
@@ -58,8 +58,13 @@ impl<'a> Restore<'a> {
         }
         let (mut ways, mut damage) = (Vec::new(), None);
         for (stanza, backup) in starts {
+            let reader = Reader {
+                repository,
+                stanza,
+                scratch,
+            };
             let last = (repository.archived(stanza, ""))
-                .and_then(|files| last_commit(repository, stanza, &files, backup, scratch));
+                .and_then(|files| reader.last_commit(&files, backup));
             empty(scratch, None).map_err(during(&step))?;
             let last = match last {
                 Ok(last) => last,
@@ -77,7 +82,7 @@ impl<'a> Restore<'a> {
             ways.push(Restore {
                 repository,
                 goal,
-                stanza: stanza.name.clone(),
+                stanza: stanza.clone(),
                 label: backup.label.clone(),
                 gid: last.as_ref().map_or(backup.gid_before, |last| last.gid),
                 last,
@@ -101,11 +106,15 @@ impl<'a> Restore<'a> {
         let mut arguments = vec!["--type=none", &place, &set];
         let map = tablespaces.map(|place| format!("--tablespace-map-all={}", place.display()));
         arguments.extend([link.as_deref(), map.as_deref()].into_iter().flatten());
-        self.repository.run("restore", &self.stanza, &arguments)?;
+        self.repository
+            .run("restore", &self.stanza.name, &arguments)?;
         std::fs::write(folder.join("recovery.signal"), "")
             .map_err(during("asking for recovery"))?;
         let mut get = vec![PROGRAM.into()];
-        get.extend(self.repository.arguments("archive-get", Some(&self.stanza)));
+        get.extend(
+            self.repository
+                .arguments("archive-get", Some(&self.stanza.name)),
+        );
         get.push(place);
         let mut all = vec![
             format!("--restore_command={} %f %p", shell_command(&get)?),
@@ -126,9 +135,20 @@ impl<'a> Restore<'a> {
         Ok(all)
     }
 
-    /// Without a target, PostgreSQL takes a missing segment for the end of the archive.
-    pub fn check(&self, recovered: &mut Connection) -> Result<()> {
+    /// Fails if recovery has ended before the goal. `scratch` is a folder that does not exist.
+    pub fn check(&self, recovered: &mut Connection, scratch: &Path) -> Result<()> {
         let step = "checking the restored data";
+        if let Goal::Time(target) = self.goal
+            && let Some(next) = self.next_commit(recovered, scratch)?
+            && next.time <= target
+        {
+            let why = format!(
+                "recovery has ended short of its target, before GID {} of {}, because this member \
+                 was behind when it committed something of its own; restore to a GID",
+                next.gid, next.time
+            );
+            return Err(during(step)(why));
+        }
         let invalid = "SELECT datname FROM pg_database WHERE datconnlimit = -2";
         if let Some(row) = recovered.query(invalid).map_err(during(step))?.first() {
             let why = format!("database {} is half dropped at the target", row.text(0));
@@ -140,6 +160,7 @@ impl<'a> Restore<'a> {
             }
             say(&format!("warning: {why}"));
         }
+        // Without a target, PostgreSQL takes a missing segment for the end of the archive.
         let (Goal::Latest, Some(Commit { lsn, gid, .. })) = (self.goal, &self.last) else {
             return Ok(());
         };
@@ -150,11 +171,31 @@ impl<'a> Restore<'a> {
         let why = format!("recovery has ended before GID {gid}, so the archive has a gap");
         Err(during(step)(why))
     }
+
+    /// The first replicated commit that recovery has not applied.
+    fn next_commit(&self, recovered: &mut Connection, scratch: &Path) -> Result<Option<Commit>> {
+        let step = "finding the end of recovery";
+        let sql = "SELECT pg_walfile_name(lsn), lsn FROM pg_last_wal_replay_lsn() lsn";
+        let end = recovered.query_one(sql).map_err(during(step))?;
+        std::fs::create_dir(scratch).map_err(during(step))?;
+        let reader = Reader {
+            repository: self.repository,
+            stanza: &self.stanza,
+            scratch,
+        };
+        let next = reader.next_commit(end.text(0), end.text(1))?;
+        std::fs::remove_dir_all(scratch).map_err(during(step))?;
+        Ok(next)
+    }
 }
 
 impl fmt::Display for Restore<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "backup {} of stanza {} to ", self.label, self.stanza)?;
+        write!(
+            f,
+            "backup {} of stanza {} to ",
+            self.label, self.stanza.name
+        )?;
         match (self.goal, &self.last) {
             (Goal::Latest, Some(last)) => write!(f, "its end, GID {} of {}", last.gid, last.time),
             (Goal::Latest, None) => write!(f, "its end, GID {}", self.gid),
@@ -336,7 +377,7 @@ mod tests {
             let way = |gid: u64| Restore {
                 repository: &repository,
                 goal,
-                stanza: stanza("main-000000000000000a-m1-1", &[]).name,
+                stanza: stanza("main-000000000000000a-m1-1", &[]),
                 label: String::new(),
                 gid,
                 last: Some(Commit {

@@ -73,7 +73,7 @@ struct Scheduler {
     /// The stanza as it was last read, the segment up to which it has no gap since its last backup,
     /// and when that was found.
     unbroken: Option<(Stanza, String, Instant)>,
-    /// Whether it has a gap.
+    /// Whether it has a gap, or has lost files of that backup.
     has_gap: bool,
     /// When commit times were last seen to be right.
     rightly_dated: Option<i64>,
@@ -278,10 +278,12 @@ impl Scheduler {
     ) -> Result<(Duration, String)> {
         let (mut own, mut others) = self.look(session, member)?;
         self.find_gap(member, &own)?;
+        let is_lost = self.find_loss(&own)?;
         let (begun, mut news) = (member.clock.now, String::new());
         if self.has_gap || requests.is_some() || self.schedule.due(&own.backups, begun) <= begun {
             self.tell(session, "running")?;
-            let is_full = requests.is_some_and(|requests| requests.is_full)
+            let is_full = is_lost
+                || requests.is_some_and(|requests| requests.is_full)
                 || self.schedule.wants_full(&own.backups, begun);
             news = self.back_up(session, member, &own, is_full)?;
             self.has_gap = false;
@@ -326,6 +328,21 @@ impl Scheduler {
             ));
         }
         Ok(())
+    }
+
+    /// Returns whether files of the last backup are gone.
+    fn find_loss(&mut self, own: &Stanza) -> Result<bool> {
+        match own.backups.last() {
+            Some(last) if !self.repository.has_files(own, last)? => {
+                self.has_gap = true;
+                let label = &last.label;
+                say(&format!(
+                    "files of backup {label} are gone; taking a full backup"
+                ));
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
     }
 
     /// Notes what a restore needs to know, and what is known only after a backup.

@@ -55,6 +55,7 @@ impl fmt::Display for Name {
 }
 
 /// What the repository says of a stanza.
+#[derive(Clone)]
 pub struct Stanza {
     pub name: Name,
     /// The folder of its WAL. `None` if its creation has not ended.
@@ -88,7 +89,7 @@ pub fn groups_since(all: &[Stanza], since: i64) -> Option<String> {
     (!groups.is_empty()).then(|| Vec::from_iter(groups.into_iter().map(text)).join(", "))
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Backup {
     pub label: String,
     pub is_full: bool,
@@ -103,6 +104,10 @@ pub struct Backup {
     /// In this period after it, commits may have got times from its end.
     pub misdated: Option<Range<i64>>,
     pub first_segment: String,
+    /// The size of its own files in the repository.
+    pub bytes: u64,
+    /// The label of the backup that has its other files.
+    pub prior: Option<String>,
     /// It has this GID for sure.
     pub gid_before: u64,
     /// It has no higher one. This is noted after its end.
