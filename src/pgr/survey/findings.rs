@@ -327,9 +327,11 @@ mod tests {
             machine: Some(node.into()),
             ..Facts::default()
         };
-        assert!(findings([on("a"), on("b")]).notes.is_empty());
-        assert!(
-            findings([on("a"), on("a")]).notes[0].starts_with("members 1, 2 run on the node a")
+        let (apart, together) = (findings([on("a"), on("b")]), findings([on("a"), on("a")]));
+        let more = Vec::from_iter(together.notes.iter().filter(|n| !apart.notes.contains(n)));
+        assert_eq!(
+            more,
+            ["members 1, 2 run on the node a, whose loss would stop the group"]
         );
     }
 
