@@ -65,12 +65,13 @@ struct Derives;
 
 impl bindgen::callbacks::ParseCallbacks for Derives {
     fn add_derives(&self, info: &bindgen::callbacks::DeriveInfo<'_>) -> Vec<String> {
-        const PLAIN: [&str; 11] = [
+        const PLAIN: [&str; 12] = [
             "PgrAttribute",
             "PgrCaller",
             "PgrDatabasePlan",
             "PgrPrepared",
             "PgrFile",
+            "PgrGinColumn",
             "PgrNewIndex",
             "PgrRange",
             "PgrRelationLock",

@@ -7,23 +7,24 @@
 //! writer makes it alone.
 
 use super::evaluate::Evaluated;
-use super::relation::{EntrySource, Relation, Sorted};
+use super::relation::{EntrySource, Inverted, Order, Relation, Sorted};
 use super::transaction::{self, KeyUse};
 use super::{serializable, table_lock};
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::HashProc;
-use crate::pg::{heap, shmem, sys};
+use crate::pg::{heap, shmem, sys, tuple};
 use pgr_core::bounds;
 use pgr_core::row::layout::Span;
 use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
-use pgr_core::writeset::range::ENTRY;
+use pgr_core::writeset::range::{Bucket, ENTRY};
 use pgr_core::writeset::read_set::Detail;
-use pgr_core::writeset::table_mode::{COMER, UNRANGED};
+use pgr_core::writeset::table_mode::{COMER, UNNAMED, UNRANGED};
+use pgr_core::writeset::trie;
 
 /// Whether new index entries of the relation need keys.
 pub fn needs_index_keys(relation: &Relation) -> bool {
     // Writers of an exclusive relation conflict with all of its readers anyway.
-    !relation.sorted.is_empty() && !relation.exclusive
+    !(relation.sorted.is_empty() && relation.inverted.is_empty() || relation.exclusive)
 }
 
 /// How precisely the next index entries are named.
@@ -65,14 +66,28 @@ pub(super) fn add_index_keys(
         }
         (_, None) => true,
     };
-    if !relation.sorted.iter().any(|s| comes(&s)) {
+    let is_new = |inverted: &&Inverted| {
+        changed.is_none_or(|changed| {
+            let computed = inverted.computed.zip(relation.definitions.as_ref());
+            inverted
+                .attribute
+                .is_some_and(|at| changed[usize::from(at)])
+                || computed.is_some_and(|((_, digest), all)| all.is_affected(digest, changed))
+        })
+    };
+    let mut inverted = relation.inverted.iter().filter(is_new).peekable();
+    if !relation.sorted.iter().any(|s| comes(&s)) && inverted.peek().is_none() {
         return Ok(());
     }
     let detail = detail(relation);
     if detail == Detail::Some {
-        table_lock::writes(relation.oid, COMER)?;
-        relation.comer.set(transaction::place());
-        return Ok(());
+        return leave_unnamed(relation);
+    }
+    if detail == Detail::All {
+        inverted.try_for_each(|inverted| name_inverted(relation, inverted, computed, values))?;
+    } else if !transaction::keeps(relation.unnamed.get()) && has_further_kinds(relation) {
+        table_lock::writes(relation.oid, UNNAMED)?;
+        relation.unnamed.set(transaction::place());
     }
     if detail == Detail::Prefixes && !transaction::keeps(relation.unranged.get()) {
         table_lock::writes(relation.oid, UNRANGED)?;
@@ -110,6 +125,57 @@ pub(super) fn add_index_keys(
     Ok(())
 }
 
+/// Says that the transaction adds index entries without naming them.
+fn leave_unnamed(relation: &Relation) -> Result<()> {
+    table_lock::writes(relation.oid, COMER)?;
+    relation.comer.set(transaction::place());
+    Ok(())
+}
+
+/// Whether [`Detail::All`] says more of a relation's entries than [`Detail::Ranges`].
+fn has_further_kinds(relation: &Relation) -> bool {
+    let mut orders = relation.sorted.iter().flat_map(|sorted| &sorted.orders);
+    !relation.inverted.is_empty() || orders.any(|order| matches!(order, Some(Order::Bytes(_))))
+}
+
+/// Appends the keys of a row's entries in a column of a GIN index. No search by entries finds a
+/// null.
+fn name_inverted(
+    relation: &Relation,
+    inverted: &Inverted,
+    computed: Option<&Evaluated<'_>>,
+    (spans, data): (&[Span], &[u8]),
+) -> Result<()> {
+    let number = inverted.column.number;
+    let value = match (inverted.computed, inverted.attribute.map(usize::from)) {
+        (None, Some(at)) => {
+            (spans[at].of(data)).map(|bytes| tuple::datum(relation.attrs[at], bytes))
+        }
+        (index, _) => {
+            let found = index.zip(computed);
+            let ((info, digest), all) =
+                found.ok_or_else(|| internal("an entry was not computed"))?;
+            let entry = all
+                .entry(digest, info)?
+                .filter(|entry| !entry.nulls[number]);
+            entry.map(|entry| entry.values[number])
+        }
+    };
+    let entries = value.map_or(Ok(&[][..]), |value| inverted.column.entries(value))?;
+    if bounds::ENTRY_KEYS_MAX.is_exceeded_by(entries.len()) {
+        return leave_unnamed(relation);
+    }
+    let mut keys = entries
+        .iter()
+        .map(|entry| inverted.key(relation.oid, *entry));
+    keys.try_for_each(|key| add_key(relation.oid, key))
+}
+
+fn add_key(relation: u32, hash: u64) -> Result<()> {
+    let (mode, flags) = (ENTRY, 0);
+    transaction::key(relation, hash, KeyUse { mode, flags })
+}
+
 /// Appends the keys of one index entry, column by column.
 struct Namer<'a> {
     relation: u32,
@@ -133,21 +199,28 @@ impl<'a> Namer<'a> {
     }
 
     /// Adds the keys for the next column's value. Returns false if the entry needs no more keys.
-    /// That is so after a null, because no search by equality or range finds one.
+    /// That is so after a null, because no search by equality finds one.
     fn name(
         &mut self,
         value: Option<sys::Datum>,
         (function, collation): (HashProc, u32),
     ) -> Result<bool> {
         let Some(value) = value else {
+            if self.detail >= Detail::Ranges && self.column == 0 {
+                self.key(Bucket::NULL.key(self.bucket))?;
+            }
             return Ok(false);
         };
-        if self.detail == Detail::Ranges
-            && let Some(image) = self.sorted.integers[self.column]
-        {
-            for bucket in image.buckets(image.of(value)) {
-                self.key(bucket.key(self.bucket))?;
+        match self.sorted.orders[self.column] {
+            Some(Order::Integers(image)) if self.detail >= Detail::Ranges => {
+                let mut buckets = image.buckets(image.of(value));
+                buckets.try_for_each(|bucket| self.key(bucket.key(self.bucket)))?;
             }
+            Some(Order::Bytes(kind)) if self.detail == Detail::All => {
+                let path = kind.alphabet().path(kind.bytes(value)?);
+                trie::prefixes(self.bucket, &path).try_for_each(|key| self.key(key))?;
+            }
+            _ => {}
         }
         self.column += 1;
         let hash = heap::hash(function, collation, value, VALUE_SEED)?;
@@ -155,11 +228,10 @@ impl<'a> Namer<'a> {
         if self.column <= self.sorted.prefix {
             self.key(self.prefix.finish())?;
         }
-        Ok(self.column < self.sorted.integers.len())
+        Ok(self.column < self.sorted.orders.len())
     }
 
     fn key(&self, hash: u64) -> Result<()> {
-        let (mode, flags) = (ENTRY, 0);
-        transaction::key(self.relation, hash, KeyUse { mode, flags })
+        add_key(self.relation, hash)
     }
 }

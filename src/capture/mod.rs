@@ -22,6 +22,7 @@ pub mod roles;
 pub mod row_hashes;
 mod row_keys;
 pub mod row_locks;
+mod scans;
 pub mod schema;
 pub mod scope;
 mod scratch;

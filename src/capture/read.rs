@@ -1,25 +1,28 @@
 //! Records what a SERIALIZABLE transaction of a replicated database reads, as keys.
 //!
 //! On one server, predicate.c looks for dangerous structures of conflicts between transactions. It
-//! knows only the transactions of its own server. So a group certifies instead: everything that a
-//! writing transaction has read must be unchanged at its place in the order. predicate.c then does
-//! nothing, and its calls in searches lead here.
+//! knows only the transactions of its own server. So a group certifies instead
+//! (`src/core/certifier/README.md`). predicate.c then does nothing, and its calls in searches lead
+//! here.
 
 use super::relation::{self, Kind, Relation};
+use super::scans::{self, OpenScan, Progress};
 use super::scratch::{whole, with_scratch};
 use super::search::{self, Sought};
 use super::serializable::{self, with};
-use super::state::Snapshot;
+use super::state::{self, Snapshot};
 use super::transaction as captured;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::relation::{self as pg_relation, Handle, Tuple};
-use crate::pg::search::{self as pg_search, ScanKeys};
+use crate::pg::search::{self as pg_search, IndexScan, ScanKeys};
+use crate::pg::xact_log::leader_slot;
 use crate::pg::{backend, shmem, sys, transaction};
 use crate::process::membership;
 use crate::process::starting::{self, StartStage};
 use pgr_core::changeset::LockMode;
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::writeset::range::SEARCH;
+use std::rc::Rc;
 
 /// Called before a SERIALIZABLE transaction takes its snapshot. Returns false if there is no group
 /// yet, so that predicate.c serves the transaction.
@@ -28,18 +31,23 @@ pub fn begin(imported: bool) -> Result<bool> {
     if starting::stage() != StartStage::None || !membership::is_member() {
         return Ok(false);
     }
-    if transaction::is_read_only() {
-        serializable::set_snapshot(Snapshot::ReadOnly);
+    if leader_slot() != shmem::my_slot() {
+        serializable::join_leader();
         return Ok(true);
     }
-    captured::announce()?;
-    if imported {
-        serializable::set_snapshot(Snapshot::Imported);
-        return Ok(true);
+    let snapshot = match (transaction::is_read_only(), imported) {
+        (true, _) => Snapshot::ReadOnly,
+        (false, true) => Snapshot::Imported,
+        (false, false) => Snapshot::Tracked,
+    };
+    if snapshot != Snapshot::ReadOnly {
+        captured::announce()?;
     }
-    // Read the GID before the snapshot is taken. The snapshot shows everything up to this GID, and
-    // perhaps more.
-    serializable::track(captured::now());
+    serializable::set_snapshot(snapshot);
+    match imported {
+        true => serializable::import(),
+        false => serializable::before_snapshot(),
+    }
     Ok(true)
 }
 
@@ -61,8 +69,8 @@ pub fn counts_rows(rel: Handle) -> bool {
     !is_known(pg_relation::oid(rel))
 }
 
-/// Records a row that was found.
-pub fn row(rel: Handle, row: Tuple) -> Result<()> {
+/// Records a row that was found, perhaps by a scan of an index.
+pub fn row(rel: Handle, row: Tuple, scan: Option<IndexScan>) -> Result<()> {
     let oid = pg_relation::oid(rel);
     if is_known(oid) {
         return Ok(());
@@ -73,6 +81,9 @@ pub fn row(rel: Handle, row: Tuple) -> Result<()> {
     }
     let key = with_scratch(|s| {
         let (_, row) = whole(rel, &relation, row, &mut s.old)?;
+        if let Some(scan) = scan {
+            scans::reached(scan, (&s.old, row.data))?;
+        }
         relation.row_key(&s.old, row.data)
     })?;
     add(&relation, key.as_slice(), LockMode::Share);
@@ -80,34 +91,67 @@ pub fn row(rel: Handle, row: Tuple) -> Result<()> {
 }
 
 /// Records an index scan that begins or restarts. It reads all entries that its scan keys allow,
-/// whether they exist or not.
-pub fn index(index: Handle, keys: ScanKeys) -> Result<()> {
-    let table = pg_relation::index_form(index).indrelid;
-    if is_known(table) {
+/// whether they exist or not, unless it stops early.
+pub fn index(scan: IndexScan, keys: ScanKeys) -> Result<()> {
+    end_scan(scan);
+    let index = scan.index();
+    if is_known(pg_relation::index_form(index).indrelid) {
         return Ok(());
     }
     let relation = of_index(index)?;
     if relation.kind != Kind::Replicated {
         return Ok(());
     }
-    let sought = with_scratch(|_| match pg_search::searched(index, keys)? {
-        None => Ok(Sought::Nothing),
-        Some(search) => search::sought(&relation, pg_relation::oid(index), &search),
-    })?;
+    let may_narrow = serializable::may_narrow();
+    let (all, window) = with_scratch(|_| search::sought(&relation, index, keys, may_narrow))?;
+    match window.filter(|_| scan.is_stepwise()) {
+        Some(window) => scans::put(OpenScan {
+            scan,
+            relation,
+            all,
+            layout: pg_search::layout(index, window.column),
+            window,
+            progress: Progress::default(),
+        }),
+        None => add_sought(&relation, all),
+    }
+    Ok(())
+}
+
+/// Notes that a scan has looked for its next entry. Returns whether that has recorded anything.
+pub fn step(scan: IndexScan, is_forward: bool, has_found: bool) -> bool {
+    scans::step(scan, is_forward, has_found) && end_scan(scan)
+}
+
+/// Records a scan that ends. Returns false if it was recorded before.
+pub fn end_scan(scan: IndexScan) -> bool {
+    scans::take(scan).map(add_scan).is_some()
+}
+
+/// Records all scans that are still open.
+pub fn end_scans() {
+    let open = state::with(|t| std::mem::take(&mut t.scans));
+    open.into_iter().for_each(add_scan);
+}
+
+fn add_scan(open: OpenScan) {
+    add_sought(&Rc::clone(&open.relation), open.sought());
+}
+
+fn add_sought(relation: &Relation, sought: Sought) {
     match sought {
         Sought::Nothing => {}
-        Sought::Points(points, mode) => points.iter().for_each(|key| add(&relation, &[*key], mode)),
+        Sought::Points(points, mode) => points.iter().for_each(|key| add(relation, &[*key], mode)),
         Sought::Entries(keys, detail) => {
             let (oid, own) = (relation.oid, relation.own_key());
             with(|reads| reads.entries(oid, own, detail));
             shmem::sessions()
                 .search_hints
                 .want(oid, detail, captured::now());
-            add(&relation, &keys, SEARCH);
+            keys.iter().for_each(|key| add(relation, &[*key], SEARCH));
         }
-        Sought::Whole => add(&relation, &[], LockMode::Share),
+        Sought::Whole => add(relation, &[], LockMode::Share),
     }
-    Ok(())
 }
 
 /// Records that a unique index had an entry with these values, so that a row was not inserted.
@@ -127,7 +171,8 @@ pub fn duplicate(
     }
     let index = pg_relation::oid(index);
     let key = with_scratch(|_| search::entry(&relation, index, values, nulls))?;
-    let looked = with(|reads| reads.covers(relation.oid, key)) == Some(true);
+    let looked = with(|reads| reads.covers(relation.oid, key)) == Some(true)
+        || state::with(|t| t.scans.iter().any(|open| open.relation.oid == relation.oid));
     if looked
         && let Some(tid) = tid
         && pg_search::is_newer(rel, tid)?
@@ -162,7 +207,7 @@ fn is_known(oid: u32) -> bool {
 }
 
 /// The table of an index that is being searched.
-fn of_index(index: Handle) -> Result<std::rc::Rc<Relation>> {
+fn of_index(index: Handle) -> Result<Rc<Relation>> {
     let table = pg_relation::index_form(index).indrelid;
     // The backend that searches the index holds locks on both.
     let rel = pg_relation::open(table, 0)?

@@ -7,6 +7,7 @@ use crate::pg::heap::{self, Context};
 use crate::pg::index::{self, Definition, Info};
 use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::relation::{self, Column, Handle, HashProc};
+use crate::pg::search::{BytesType, GinColumn};
 use crate::pg::{extensions, guess, local, rebuild, roles, search, sys, tuple};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::row::image::{self, Values};
@@ -78,6 +79,8 @@ pub struct Relation {
     pub has_inert_keys: bool,
     /// Indexes that can be searched by leading columns or ranges.
     pub sorted: Vec<Sorted>,
+    /// The columns of its GIN indexes that can be searched by their entries.
+    pub inverted: Vec<Inverted>,
     /// Definitions of the indexes that have expressions or a predicate.
     pub definitions: Option<Definitions>,
     /// Writers of the relation exclude each other, because no hash can express some constraint.
@@ -95,6 +98,8 @@ pub struct Relation {
     pub comer: Cell<KeyStamp>,
     /// Place of the key that says that index entries were added without naming their ranges.
     pub unranged: Cell<KeyStamp>,
+    /// Place of the key that says that neither paths nor entries of GIN indexes were named.
+    pub unnamed: Cell<KeyStamp>,
     /// Place of the key that says that rows were locked.
     pub row_intent: Cell<KeyStamp>,
     /// Place of the key that orders changes of rows without an identity after all earlier writes.
@@ -141,11 +146,42 @@ pub struct Sorted {
     pub source: EntrySource,
     /// All columns of the table (from 0) among the index keys, with or without a hash function.
     pub columns: Vec<u16>,
-    /// For each leading column, the integers by which it is sorted, if it is.
-    pub integers: Vec<Option<Image>>,
+    /// For each leading column, how it is sorted, if keys can follow that.
+    pub orders: Vec<Option<Order>>,
     /// How many leading columns can form a key. In a unique index it is one column less than all,
     /// because complete entries have keys of their own.
     pub prefix: usize,
+}
+
+/// How a column of a B-tree is sorted.
+#[derive(Clone, Copy)]
+pub enum Order {
+    /// Like these integers.
+    Integers(Image),
+    /// Like the bytes of this type.
+    Bytes(BytesType),
+}
+
+/// A column of a GIN index.
+pub struct Inverted {
+    /// OID of the index on this member.
+    pub index: u32,
+    /// The column in the index.
+    pub column: GinColumn,
+    /// The column of the table (from 0), unless it is an expression.
+    pub attribute: Option<u16>,
+    /// The `IndexInfo` and the digest of an index with expressions or a predicate.
+    pub computed: Option<(Info, u64)>,
+    digest: u64,
+}
+
+impl Inverted {
+    /// The key of an entry with this hash.
+    #[must_use]
+    pub fn key(&self, relation: u32, entry: sys::Datum) -> u64 {
+        let start = KeyHash::new(relation, What::Inverted(self.digest));
+        start.add(entry as u64).finish()
+    }
 }
 
 /// Where the values of an index entry come from.
@@ -408,6 +444,7 @@ fn build(rel: Handle) -> Result<Relation> {
         uniques: Vec::new(),
         has_inert_keys: true,
         sorted: Vec::new(),
+        inverted: Vec::new(),
         definitions: None,
         exclusive: false,
         unmet: false,
@@ -415,6 +452,7 @@ fn build(rel: Handle) -> Result<Relation> {
         intent: Cell::default(),
         comer: Cell::default(),
         unranged: Cell::default(),
+        unnamed: Cell::default(),
         row_intent: Cell::default(),
         order: Cell::default(),
         valid: Cell::new(true),
@@ -576,8 +614,11 @@ fn add_index(
         (rel.exclusive, rel.unmet) = (true, true);
         return Ok(());
     }
-    if !form.indislive || !form.indisunique && !relation::is_sorted(index) {
+    if !form.indislive {
         return Ok(());
+    }
+    if !form.indisunique && !relation::is_sorted(index) {
+        return add_inverted(rel, index, keys, defined);
     }
     rel.has_inert_keys &= !form.indisunique || guess::is_inert(index)?;
     let hashes = key_hashes(columns, index, keys)?;
@@ -608,19 +649,22 @@ fn add_index(
             columns: hashes.clone(),
         },
     };
-    let integers: Vec<_> = (0..keys.len())
-        .map(|i| search::integers(index, i))
-        .collect();
     let prefix = keys.len() - usize::from(form.indisunique);
     // Reads of catalogs are not certified.
     let is_searched = rel.kind == Kind::Replicated;
-    if is_searched && (prefix > 0 || integers.iter().any(Option::is_some)) {
+    let order = |i| match search::integers(index, i) {
+        Some(image) => Ok(Some(Order::Integers(image))),
+        None => Ok(BytesType::of(index, i)?.map(Order::Bytes)),
+    };
+    let orders = (0..keys.len()).filter(|_| is_searched).map(order);
+    let orders = orders.collect::<Result<Vec<_>>>()?;
+    if is_searched && (prefix > 0 || orders.iter().any(Option::is_some)) {
         rel.sorted.push(Sorted {
             index: relation::oid(index),
             digest,
             source: source(),
             columns: all.clone(),
-            integers,
+            orders,
             prefix,
         });
     }
@@ -634,6 +678,33 @@ fn add_index(
             nulls_not_distinct: form.indnullsnotdistinct,
             columns: all,
             source: source(),
+        });
+    }
+    Ok(())
+}
+
+/// Adds the columns of a GIN index to the relation.
+fn add_inverted(
+    rel: &mut Relation,
+    index: Handle,
+    keys: &[i16],
+    defined: Option<(Definition, Info)>,
+) -> Result<()> {
+    let definition = relation::index_definition(index)?.map(|d| d.0);
+    for (i, key) in keys.iter().enumerate() {
+        let Some(column) = GinColumn::of(index, i)? else {
+            continue;
+        };
+        let digest = (Digest::new().number(i as u64).number(*key as u64))
+            .number(relation::index_family(index, i).into())
+            .number(relation::index_collation(index, i).into())
+            .bytes(definition.as_deref().unwrap_or_default());
+        rel.inverted.push(Inverted {
+            index: relation::oid(index),
+            column,
+            attribute: (*key > 0).then(|| *key as u16 - 1),
+            computed: defined.as_ref().map(|(own, info)| (*info, own.digest)),
+            digest: digest.finish(),
         });
     }
     Ok(())

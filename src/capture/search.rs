@@ -1,15 +1,19 @@
 //! Turns a search in an index into the keys of everything that it could find.
 
-use super::relation::{Relation, Sorted};
+use super::relation::{EntrySource, Order, Relation};
 use crate::pg::guard::Result;
 use crate::pg::heap;
-use crate::pg::relation::HashProc;
-use crate::pg::search::{ScanConditions, Searched};
+use crate::pg::relation::{self as pg_relation, Handle, HashProc};
+use crate::pg::search::{self as pg_search, BytesType, ScanConditions, ScanKeys, Searched};
 use crate::pg::sys;
 use pgr_core::bounds;
 use pgr_core::changeset::LockMode;
+use pgr_core::row::layout::Span;
 use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
+use pgr_core::writeset::range::{Bucket, Image};
 use pgr_core::writeset::read_set::Detail;
+use pgr_core::writeset::trie::PathRange;
+use smallvec::SmallVec;
 
 /// `Image::cover` needs room for at least this many buckets.
 const COVER_MIN: usize = 32;
@@ -27,8 +31,183 @@ pub enum Sought {
     Whole,
 }
 
-/// Turns a search in an index of this relation into keys.
-pub fn sought(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> Result<Sought> {
+/// The values that a scan allows in the column after those that it compares for equality.
+#[derive(Clone)]
+pub struct Window {
+    /// Number of that column in the index, from 0.
+    pub column: usize,
+    /// Whether a scan key bounds it, so that the scan finds no null.
+    pub is_bounded: bool,
+    /// Place of the index in [`Relation::sorted`].
+    index: usize,
+    /// One hash for each combination of values in the previous columns.
+    starts: SmallVec<[KeyHash; 1]>,
+    values: Values,
+}
+
+#[derive(Clone)]
+enum Values {
+    Integers(Image, i64, i64),
+    Paths(BytesType, PathRange),
+}
+
+impl Window {
+    /// `None` if the column is sorted in another way, or the previous ones have too many values.
+    fn of(
+        relation: &Relation,
+        at: usize,
+        (index, keys): (Handle, ScanKeys),
+        search: &ScanConditions<'_>,
+    ) -> Result<Option<Window>> {
+        let (sorted, column) = (&relation.sorted[at], search.columns.len());
+        let (values, is_bounded) = match sorted.orders.get(column) {
+            Some(Some(Order::Integers(image))) => {
+                let (low, high) = search.range.unwrap_or(image.bounds());
+                (Values::Integers(*image, low, high), search.range.is_some())
+            }
+            Some(Some(Order::Bytes(kind))) => {
+                let range = kind.range(index, column, keys)?;
+                let is_bounded = range.is_some();
+                (Values::Paths(*kind, range.unwrap_or_default()), is_bounded)
+            }
+            _ => return Ok(None),
+        };
+        // Without bounds, the previous columns have keys that are good enough.
+        if !is_bounded && column > 0 {
+            return Ok(None);
+        }
+        let start = KeyHash::new(relation.oid, What::Bucket(sorted.digest));
+        let (hashes, most) = (
+            sorted.source.hashes(),
+            bounds::READ_POINTS_MAX.get() / COVER_MIN,
+        );
+        let starts = combined(start, &hashes[..column], &search.columns, most)?;
+        Ok(starts.map(|starts| Window {
+            column,
+            is_bounded,
+            index: at,
+            starts: starts.into(),
+            values,
+        }))
+    }
+
+    /// The keys that cover its values, and perhaps null. `None` if they would be too many.
+    pub fn sought(&self, has_nulls: bool) -> Option<Sought> {
+        let most = bounds::READ_POINTS_MAX.get() / self.starts.len();
+        let mut keys = Vec::new();
+        for start in &self.starts {
+            keys.extend(has_nulls.then(|| Bucket::NULL.key(*start)));
+            match &self.values {
+                Values::Integers(image, low, high) => {
+                    let cover = image.cover(*low, *high, most);
+                    keys.extend(cover.into_iter().map(|bucket| bucket.key(*start)));
+                }
+                Values::Paths(_, range) => keys.extend(range.cover(*start, most)?),
+            }
+        }
+        let detail = match self.values {
+            Values::Integers(..) => Detail::Ranges,
+            Values::Paths(..) => Detail::All,
+        };
+        Some(Sought::Entries(keys, detail))
+    }
+
+    /// The part that a scan has passed when it finds this row. `None` if the row has a null there.
+    pub fn up_to(
+        &self,
+        relation: &Relation,
+        (spans, data): (&[Span], &[u8]),
+        rises: bool,
+    ) -> Result<Option<Window>> {
+        let EntrySource::Columns(columns) = &relation.sorted[self.index].source else {
+            return Ok(None);
+        };
+        let value = columns
+            .values(&relation.attrs, spans, data)
+            .nth(self.column);
+        let Some(value) = value.flatten() else {
+            return Ok(None);
+        };
+        let mut passed = self.clone();
+        match &mut passed.values {
+            Values::Integers(image, _, high) if rises => *high = image.of(value),
+            Values::Integers(image, low, _) => *low = image.of(value),
+            Values::Paths(kind, range) if rises => {
+                range.end_at(kind.alphabet(), kind.bytes(value)?, false);
+            }
+            Values::Paths(kind, range) => range.begin_at(kind.bytes(value)?),
+        }
+        Ok(Some(passed))
+    }
+
+    /// Whether it reaches further than another result of [`Window::up_to`].
+    pub fn exceeds(&self, other: &Window, rises: bool) -> bool {
+        // Only one end differs.
+        let order = match (&self.values, &other.values) {
+            (Values::Integers(_, a, b), Values::Integers(_, c, d)) => (a, b).cmp(&(c, d)),
+            (Values::Paths(_, own), Values::Paths(_, other)) => own.cmp(other),
+            _ => unreachable!("both are of one scan"),
+        };
+        order.is_gt() == rises
+    }
+}
+
+/// Turns a search in an index of this relation into keys. Also returns its window, if the search
+/// reads less when it stops early. Unless it `may_narrow`, it uses only keys of release 0.5.0.
+pub fn sought(
+    relation: &Relation,
+    index: Handle,
+    keys: ScanKeys,
+    may_narrow: bool,
+) -> Result<(Sought, Option<Window>)> {
+    let Some(search) = pg_search::searched(index, keys)? else {
+        return Ok((Sought::Nothing, None));
+    };
+    if pg_search::is_index_newer(index)? {
+        return Ok((Sought::Whole, None));
+    }
+    let oid = pg_relation::oid(index);
+    let listed = match by_values(relation, oid, &search)? {
+        Listed::All(sought) => return Ok((sought, None)),
+        Listed::Leading(sought) => sought,
+    };
+    let Some(at) = relation.sorted.iter().position(|s| s.index == oid) else {
+        let inverted = may_narrow.then(|| inverted(relation, index, keys));
+        return Ok((inverted.transpose()?.flatten().unwrap_or(listed), None));
+    };
+    let window = Window::of(relation, at, (index, keys), &search)?;
+    let window = window.filter(|w| may_narrow || matches!(w.values, Values::Integers(..)));
+    let ranged = window.as_ref().filter(|w| w.is_bounded);
+    let ranged = ranged.and_then(|window| window.sought(false));
+    let window = window.filter(|window| may_narrow && window.starts.len() == 1);
+    Ok((ranged.unwrap_or(listed), window))
+}
+
+/// The keys of a search in a GIN index.
+fn inverted(relation: &Relation, index: Handle, keys: ScanKeys) -> Result<Option<Sought>> {
+    let oid = pg_relation::oid(index);
+    for inverted in relation.inverted.iter().filter(|one| one.index == oid) {
+        if let Some(entries) = inverted.column.searched(index, keys)?
+            && !bounds::READ_POINTS_MAX.is_exceeded_by(entries.len())
+        {
+            let keys = entries
+                .iter()
+                .map(|entry| inverted.key(relation.oid, *entry));
+            return Ok(Some(Sought::Entries(keys.collect(), Detail::All)));
+        }
+    }
+    Ok(None)
+}
+
+/// The keys of the values that a search lists.
+enum Listed {
+    /// No other keys can say more.
+    All(Sought),
+    /// They leave out what it says of the next column.
+    Leading(Sought),
+}
+
+fn by_values(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> Result<Listed> {
     let ScanConditions { columns, range } = search;
     // Treat a small range of integers as a list of values.
     let list: Vec<sys::Datum> = match *range {
@@ -54,19 +233,16 @@ pub fn sought(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> R
             &listed,
             bounds::READ_POINTS_MAX.get(),
         )? {
-            return Ok(Sought::Points(finished(keys), entries.mode));
+            return Ok(Listed::All(Sought::Points(finished(keys), entries.mode)));
         }
     }
-    let Some(sorted) = (relation.sorted.iter())
-        .find(|s| s.index == index)
-        .filter(|_| !relation.exclusive)
-    else {
-        return Ok(Sought::Whole);
+    if relation.exclusive {
+        return Ok(Listed::All(Sought::Whole));
+    }
+    let Some(sorted) = relation.sorted.iter().find(|s| s.index == index) else {
+        return Ok(Listed::Leading(Sought::Whole));
     };
-    if list.is_empty() || sorted.prefix < listed.len() {
-        if let Some(keys) = ranged(relation, sorted, search)? {
-            return Ok(Sought::Entries(keys, Detail::Ranges));
-        }
+    if sorted.prefix < listed.len() {
         listed.truncate(columns.len());
     }
     // If all columns together give too many keys, use fewer leading columns.
@@ -79,36 +255,14 @@ pub fn sought(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> R
             &listed[..n],
             bounds::READ_POINTS_MAX.get(),
         )? {
-            return Ok(Sought::Entries(finished(keys), Detail::Prefixes));
+            let sought = Sought::Entries(finished(keys), Detail::Prefixes);
+            return Ok(match n > columns.len() {
+                true => Listed::All(sought),
+                false => Listed::Leading(sought),
+            });
         }
     }
-    Ok(Sought::Whole)
-}
-
-/// Keys of the buckets that cover a range, behind columns with given values. `None` if the column
-/// is not sorted by integers, or if there would be too many keys.
-fn ranged(
-    relation: &Relation,
-    sorted: &Sorted,
-    search: &ScanConditions<'_>,
-) -> Result<Option<Vec<u64>>> {
-    let n = search.columns.len();
-    let (Some((low, high)), Some(Some(image))) = (search.range, sorted.integers.get(n)) else {
-        return Ok(None);
-    };
-    let start = KeyHash::new(relation.oid, What::Bucket(sorted.digest));
-    let (hashes, most) = (
-        sorted.source.hashes(),
-        bounds::READ_POINTS_MAX.get() / COVER_MIN,
-    );
-    let Some(prefixes) = combined(start, &hashes[..n], &search.columns, most)? else {
-        return Ok(None);
-    };
-    let cover = image.cover(low, high, bounds::READ_POINTS_MAX.get() / prefixes.len());
-    let keys = prefixes
-        .iter()
-        .flat_map(|prefix| cover.iter().map(|bucket| bucket.key(*prefix)));
-    Ok(Some(keys.collect()))
+    Ok(Listed::Leading(Sought::Whole))
 }
 
 /// Keys of all combinations of the columns' values. `None` if they are more than `most`.

@@ -1,27 +1,147 @@
 //! The snapshot and the read set of a SERIALIZABLE transaction, and what they allow it to do.
 //! `read.rs` fills the read set.
 
-use super::state::{self, Snapshot};
+use super::state::{self, Duty, Snapshot};
 use crate::pg::guard::{PgError, Result};
+use crate::pg::xact_log::leader_slot;
 use crate::pg::{backend, shmem, transaction};
-use crate::process::membership;
+use crate::process::{channel, membership};
 use pgr_core::changeset::Key;
 use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
+use pgr_core::shmem::stamps::SnapshotBounds;
 use pgr_core::writeset::read_set::ReadSet;
+use std::sync::atomic::Ordering;
 
-/// Notes a snapshot under which no reads are recorded.
+/// Notes how the transaction gets its snapshot.
 pub(super) fn set_snapshot(snapshot: Snapshot) {
     state::with(|t| t.snapshot = snapshot);
 }
 
-/// Begins to record reads under a snapshot that shows `snapshot_gid`.
-pub(super) fn track(snapshot_gid: Gid) {
-    state::with(|t| (t.snapshot, t.reads) = (Snapshot::Tracked, Some(ReadSet::new(snapshot_gid))));
-    backend::set_reads(true);
+/// Called right before the transaction takes a snapshot, which then shows at least what is visible
+/// now.
+pub fn before_snapshot() {
+    let stamps = shmem::shared().stamps();
+    let (is_needed, settled) = (stamps.is_needed(), stamps.settled());
+    state::with(|t| {
+        (t.bounds.settled, t.bounds.low) = (settled, shmem::order().shown());
+        t.duty = if is_needed { Duty::Stamps } else { Duty::None };
+    });
 }
 
-/// Whether reads of the current transaction are recorded.
+/// Called right after that. `None` if late writers don't concern the snapshot.
+pub fn bounds_of_new_snapshot() -> Option<SnapshotBounds> {
+    let high = shmem::order().shown_at_most();
+    let (bounds, duty) = state::with(|t| (t.bounds, t.duty));
+    (duty == Duty::Stamps || shmem::shared().stamps().is_needed())
+        .then_some(SnapshotBounds { high, ..bounds })
+}
+
+/// Begins to record reads, if the transaction may write or must stamp them under this snapshot.
+pub fn begin_reads(stamped: Option<SnapshotBounds>) {
+    if stamped.is_none() && !is_tracked() {
+        return;
+    }
+    state::with(|t| {
+        t.bounds = stamped.unwrap_or(t.bounds);
+        t.duty = stamped.map_or(Duty::None, |_| Duty::Stamps);
+        let reads = t.reads.insert(ReadSet::new(t.bounds.low));
+        if stamped.is_some() {
+            reads.clear_news();
+        }
+    });
+    publish(stamped);
+    backend::set_reads(true, is_tracked());
+}
+
+/// Tells parallel workers of the snapshot.
+fn publish(bounds: Option<SnapshotBounds>) {
+    if leader_slot() != shmem::my_slot() {
+        return;
+    }
+    let words = bounds.map_or([0; 3], |b| [b.low.0, b.high.0 + 1, b.settled]);
+    for (place, word) in channel::slot().snapshot_bounds.iter().zip(words) {
+        place.store(word, Ordering::SeqCst);
+    }
+}
+
+/// Lets a parallel worker stamp what it reads, if its leader does.
+pub(super) fn join_leader() {
+    let words = &shmem::shared().slot(leader_slot()).snapshot_bounds;
+    let [low, high, settled] = words.each_ref().map(|word| word.load(Ordering::SeqCst));
+    if let Some(high) = high.checked_sub(1).map(Gid) {
+        let low = Gid(low);
+        begin_reads(Some(SnapshotBounds { low, high, settled }));
+    }
+}
+
+/// Called before the transaction imports a snapshot that shows exactly this GID.
+pub fn will_import(gid: Gid) {
+    state::with(|t| (t.bounds.low, t.bounds.high) = (gid, gid));
+}
+
+/// Called when it has imported a snapshot, which may be of any age.
+pub(super) fn import() {
+    let mut bounds = state::with(|t| t.bounds);
+    if bounds.high == Gid::ZERO {
+        bounds.high = shmem::order().shown_at_most();
+    }
+    // The snapshot may be from a time in which late writers could pass.
+    let stamps = shmem::shared().stamps();
+    if stamps.is_needed() || stamps.is_noted(None, bounds) {
+        begin_reads(Some(bounds));
+    }
+}
+
+/// Called before a snapshot that shows exactly this GID replaces the transaction's unused one.
+pub fn raise_snapshot(high: Gid) {
+    let (snapshot, bounds, duty) = state::with(|t| (t.snapshot, t.bounds, t.duty));
+    let bounds = SnapshotBounds { high, ..bounds };
+    if duty == Duty::Stamps {
+        state::with(|t| t.bounds = bounds);
+        publish(Some(bounds));
+    } else if snapshot != Snapshot::Other && shmem::shared().stamps().is_needed() {
+        begin_reads(Some(bounds));
+    }
+}
+
+/// Notes that no late writer can be in the way of the transaction's snapshot.
+pub fn set_safe(snapshot: SnapshotBounds) {
+    state::with(|t| (t.bounds, t.duty) = (snapshot, Duty::Done));
+}
+
+/// The snapshot of [`set_safe`].
+pub fn safe() -> Option<SnapshotBounds> {
+    state::with(|t| (t.duty == Duty::Done).then_some(t.bounds))
+}
+
+/// The snapshot, and the keys that were read since [`stamped`], if there are any.
+pub fn unstamped() -> Option<(SnapshotBounds, Vec<Key>)> {
+    state::with(|t| {
+        let news = t.reads.as_ref()?.news();
+        (!news.is_empty()).then(|| (t.bounds, news.to_vec()))
+    })
+}
+
+/// Notes that all keys of [`unstamped`] are stamped and checked.
+pub fn stamped() {
+    with(ReadSet::clear_news);
+}
+
+/// Whether the transaction may pass although its reads are outdated.
+pub fn may_be_late() -> bool {
+    is_tracked()
+        && state::with(|t| t.duty) == Duty::Stamps
+        && shmem::lock_state().mode().passes_late_writers()
+}
+
+/// Whether all writers that the snapshot does not show have the keys of release 0.6.0 for their
+/// index entries.
+pub(super) fn may_narrow() -> bool {
+    (shmem::shared().stamps()).are_all_named_after(state::with(|t| t.bounds.low))
+}
+
+/// Whether reads of the current transaction are recorded for its changeset.
 pub fn is_tracked() -> bool {
     state::with(|t| t.snapshot) == Snapshot::Tracked
 }
@@ -35,7 +155,10 @@ pub fn is_plain() -> bool {
 
 /// Stops recording when the transaction ends.
 pub(super) fn transaction_ended() {
-    backend::set_reads(false);
+    if state::with(|t| t.duty) == Duty::Stamps {
+        publish(None);
+    }
+    backend::set_reads(false, false);
     backend::set_unread(0);
 }
 
@@ -59,7 +182,8 @@ pub fn take() -> Vec<Key> {
 
 /// The keys of everything that was read.
 pub fn keys() -> Vec<Key> {
-    with(|reads| reads.keys().collect()).unwrap_or_default()
+    let keys = is_tracked().then(|| with(|reads| reads.keys().collect()));
+    keys.flatten().unwrap_or_default()
 }
 
 pub(super) fn with<T>(f: impl FnOnce(&mut ReadSet) -> T) -> Option<T> {

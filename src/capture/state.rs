@@ -1,8 +1,11 @@
 //! What capture remembers of a transaction beside its changeset. All of it ends with the
 //! transaction. It is borrowed only while no PostgreSQL code runs.
 
+use super::scans::OpenScan;
 use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::ids::Gid;
 use pgr_core::shmem::row_hashes::{GROUPS, Sums};
+use pgr_core::shmem::stamps::SnapshotBounds;
 use pgr_core::writeset::read_set::ReadSet;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
@@ -30,10 +33,27 @@ pub(super) enum Snapshot {
     ReadOnly,
 }
 
+/// What a SERIALIZABLE transaction must do about late writers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Duty {
+    /// Nothing, because none can pass.
+    None,
+    /// It stamps and checks what it reads.
+    Stamps,
+    /// Nothing more: it is DEFERRABLE, and has stamped everything.
+    Done,
+}
+
 pub(super) struct Transaction {
     pub snapshot: Snapshot,
     /// What it has read, if that is recorded.
     pub reads: Option<ReadSet>,
+    /// Its scans that are not in `reads` yet.
+    pub scans: Vec<OpenScan>,
+    /// What is known of its snapshot. Before it has one, that of a snapshot at this moment.
+    pub bounds: SnapshotBounds,
+    /// What it must do about late writers.
+    pub duty: Duty,
     /// The hashes of the rows that it has changed.
     pub sums: Sums,
     /// `None` until it has had a frozen row.
@@ -53,6 +73,13 @@ impl Transaction {
     const NEW: Transaction = Transaction {
         snapshot: Snapshot::Other,
         reads: None,
+        scans: Vec::new(),
+        bounds: SnapshotBounds {
+            low: Gid::ZERO,
+            high: Gid::ZERO,
+            settled: 0,
+        },
+        duty: Duty::None,
         sums: [0; GROUPS],
         frozen: None,
         local_command: None,
@@ -72,5 +99,8 @@ pub(super) fn with<T>(body: impl FnOnce(&mut Transaction) -> T) -> T {
 }
 
 pub(super) fn transaction_ended() {
-    with(|transaction| *transaction = Transaction::NEW);
+    // A scan may have the last reference to a relation, whose memory PostgreSQL then frees.
+    drop(with(|transaction| {
+        std::mem::replace(transaction, Transaction::NEW)
+    }));
 }

@@ -5,6 +5,7 @@
 //! commits there. The exporter takes it on its member, and keepers do on the others
 //! (`member/snapshot_keeper.rs`). An export that can't be shared still works on its own member.
 
+use crate::capture::serializable;
 use crate::member::{row_check, snapshot_keeper};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::Reads;
@@ -13,7 +14,7 @@ use crate::pg::{backend, copy, latch, locks, shmem, snapshots, sys, transaction}
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::process::{channel, membership};
-use crate::worker::{barrier, fresh};
+use crate::worker::{barrier, fresh, readers};
 use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
 use pgr_core::shmem::exports::{Export, Message, Name};
@@ -57,16 +58,26 @@ fn share() -> Result<Gid> {
     if !is_unused && snapshots::shows_more(snapshots::take()?)? {
         return Ok(Gid::ZERO);
     }
-    let Some(taken) = take_everywhere()? else {
-        return Ok(Gid::ZERO);
-    };
-    if is_unused {
-        snapshots::adopt(taken.snapshot)?;
-    } else if snapshots::shows_more(taken.snapshot)? {
+    while let Some(taken) = take_everywhere()? {
+        if !is_unused && snapshots::shows_more(taken.snapshot)? {
+            end_last();
+            break;
+        }
+        if !is_unused {
+            return Ok(taken.gid);
+        }
+        if readers::snapshot_replaced(shown_by(taken.gid))? {
+            snapshots::adopt(taken.snapshot)?;
+            return Ok(taken.gid);
+        }
         end_last();
-        return Ok(Gid::ZERO);
     }
-    Ok(taken.gid)
+    Ok(Gid::ZERO)
+}
+
+/// The last GID in the snapshot that all members have taken for the export with this GID.
+fn shown_by(export: Gid) -> Gid {
+    Gid(export.0 - 1)
 }
 
 /// Whether nobody could tell if a newer snapshot took the place of the running query's.
@@ -196,6 +207,9 @@ pub fn file(text: &str) -> Result<String> {
     let Some(Name { file, member, gid }) = Name::parse(text).filter(|_| has_group()) else {
         return Ok(text.to_owned());
     };
+    if gid != Gid::ZERO {
+        serializable::will_import(shown_by(gid));
+    }
     if member == shmem::group().me() {
         return Ok(file.to_owned());
     }

@@ -2,7 +2,7 @@
 
 use super::start_stop::{not_in_block, privileged, replicated};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{shmem, sys};
+use crate::pg::{latch, shmem, sys};
 use crate::process::channel;
 use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::worker::errors::unavailable;
@@ -56,7 +56,9 @@ pub fn switch(is_on: bool) -> Result<()> {
 
 /// Gives a group that locks across members the defaults of the oldest release among them.
 pub fn update() -> Result<()> {
-    let edition = match shmem::group().all_run(Release::V0_6) {
+    // Tests of the earlier defaults have no member of an earlier release at hand.
+    let is_held_back = latch::is_attached(c"replication-earlier-defaults");
+    let edition = match shmem::group().all_run(Release::V0_6) && !is_held_back {
         true => EDITION_0_6,
         false => EDITION_0_5,
     };

@@ -113,6 +113,14 @@ pub const READ_POINTS_MAX: usize = 256;
 /// With more keys than this, a changeset no longer names new index entries for SERIALIZABLE
 /// searches.
 pub const ENTRY_KEYS_MAX: usize = 8 << 10;
+/// Cells for the stamps of keys, of 64 bytes each.
+pub const STAMP_KEY_CELLS: usize = 128 << 10;
+/// Cells for the stamps of relations. The number is a prime, because OIDs come in regular steps.
+pub const STAMP_RELATION_CELLS: usize = 65521;
+/// Keys of late writers that a member remembers. Of older ones it knows only the relations.
+pub const LATE_KEYS_MAX: usize = 256 << 10;
+/// A late writer fails if the question about it stays open for so long.
+pub const QUESTION_TICKS: u32 = 100;
 /// Exported snapshots that the members can share at a time. Each takes a process on every member.
 pub const EXPORTS_MAX: usize = 16;
 /// Templates that a member copies at a time, each in a process, ahead of their CREATE DATABASE.

@@ -30,7 +30,8 @@ pub enum Release {
     /// EXCLUSIVE lock.
     V0_5 = 25,
     /// Added the certifier's summary, checkpoints beside large transactions, the end of one for
-    /// lack of room, comparisons of rows in pieces, and refusals that the holder's member confirms.
+    /// lack of room, comparisons of rows in pieces, refusals that the holder's member confirms,
+    /// questions about late writers, and keys for more kinds of index entries.
     V0_6 = 26,
 }
 
@@ -138,6 +139,9 @@ rules! {
     reports_in_parts: EDITION_0_5;
     /// A member whose promises keep coming late gives its read lease back.
     earns_leases: EDITION_0_6, has_group_locks;
+    /// A SERIALIZABLE writer whose reads are outdated fails only for a second conflict. So readers
+    /// can fail, too, and no session locks tables for a retry.
+    passes_late_writers: EDITION_0_6, has_group_locks;
     /// ALTER SYSTEM UPDATE REPLICATION has no newer defaults to give.
     is_current: CURRENT_EDITION;
 }

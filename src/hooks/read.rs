@@ -1,15 +1,20 @@
 //! Reads of SERIALIZABLE transactions, as reported by predicate.c and the access methods.
 
 use crate::capture::read;
-use crate::pg::guard::{boundary, boundary_nofail};
+use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple, index_form};
-use crate::pg::search::ScanKeys;
+use crate::pg::search::{IndexScan, ScanKeys};
 use crate::pg::sys;
+use crate::worker::readers;
 use std::ffi::c_int;
 
-/// Reads of the current transaction are recorded and certified.
+/// Reads of the current transaction are recorded.
 #[unsafe(no_mangle)]
 pub static mut pgr_reads: bool = false;
+
+/// The transaction may write, so it has no parallel workers.
+#[unsafe(no_mangle)]
+pub static mut pgr_reads_alone: bool = false;
 
 /// A foreign key is being checked by a query of this table. Its reads are not recorded, because the
 /// row locks that it takes certify what it finds.
@@ -22,17 +27,33 @@ extern "C" fn pgr_do_serializable(imported: bool) -> bool {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn pgr_do_read_table(rel: sys::Relation) {
-    // SAFETY: the relation is open during this call.
-    let rel = unsafe { Handle::from_raw(rel) };
-    boundary(|| read::table(rel));
+extern "C" fn pgr_do_keeps_snapshot(retakes: u32) -> bool {
+    boundary(|| readers::snapshot_taken(retakes))
+}
+
+/// Records a read, and checks it against late writers.
+fn checked(record: impl FnOnce() -> Result<()>) {
+    boundary(|| record().and_then(|()| readers::check()));
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn pgr_do_read_row(rel: sys::Relation, tuple: sys::HeapTuple) {
+unsafe extern "C" fn pgr_do_read_table(rel: sys::Relation) {
+    // SAFETY: the relation is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    checked(|| read::table(rel));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_read_row(
+    rel: sys::Relation,
+    tuple: sys::HeapTuple,
+    scan: sys::IndexScanDesc,
+) {
     // SAFETY: during this call, the relation is open and the tuple is in a pinned buffer.
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
-    boundary(|| read::row(rel, tuple));
+    // SAFETY: null, or the scan that has found the row.
+    let scan = (!scan.is_null()).then(|| unsafe { IndexScan::from_raw(scan) });
+    checked(|| read::row(rel, tuple, scan));
 }
 
 #[unsafe(no_mangle)]
@@ -44,13 +65,33 @@ unsafe extern "C" fn pgr_do_reads_rows(rel: sys::Relation) -> bool {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_read_index(
-    index: sys::Relation,
+    scan: sys::IndexScanDesc,
     keys: *const sys::ScanKeyData,
     nkeys: c_int,
 ) {
-    // SAFETY: during this call, the index is open and the scan keys stay in place.
-    let (index, keys) = unsafe { (Handle::from_raw(index), ScanKeys::from_raw(keys, nkeys)) };
-    boundary(|| read::index(index, keys));
+    // SAFETY: during this call, the scan exists and its keys stay in place.
+    let (scan, keys) = unsafe { (IndexScan::from_raw(scan), ScanKeys::from_raw(keys, nkeys)) };
+    checked(|| read::index(scan, keys));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_read_step(scan: sys::IndexScanDesc, is_forward: bool, found: bool) {
+    // SAFETY: the scan exists during this call.
+    let scan = unsafe { IndexScan::from_raw(scan) };
+    boundary(|| match read::step(scan, is_forward, found) {
+        true => readers::check(),
+        false => Ok(()),
+    });
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_read_end(scan: sys::IndexScanDesc) {
+    // SAFETY: the scan exists during this call.
+    let scan = unsafe { IndexScan::from_raw(scan) };
+    boundary(|| match read::end_scan(scan) {
+        true => readers::check(),
+        false => Ok(()),
+    });
 }
 
 #[unsafe(no_mangle)]
@@ -61,7 +102,7 @@ unsafe extern "C" fn pgr_do_read_duplicate(
     values: *const sys::Datum,
     nulls: *const bool,
 ) {
-    boundary(|| {
+    checked(|| {
         // SAFETY: both relations are open during this call.
         let (rel, index) = unsafe { (Handle::from_raw(rel), Handle::from_raw(index)) };
         let n = index_form(index).indnkeyatts as usize;

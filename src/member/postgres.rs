@@ -19,6 +19,7 @@ use pgr_core::shmem::cancels::Cancels;
 use pgr_core::shmem::control::Reports;
 use pgr_core::shmem::exports::Export;
 use pgr_core::shmem::part::ProcessKind;
+use pgr_core::shmem::stamps::Stamps;
 use pgr_core::shmem::{ProcSlot, Shared, SlotNo, clock};
 use pgr_core::writeset::hash::VALUE_SEED;
 use std::collections::HashMap;
@@ -282,5 +283,9 @@ impl replica::Server for Postgres {
 
     fn cancels(&self) -> &Cancels {
         &shmem::sessions().cancels
+    }
+
+    fn stamps(&self) -> Stamps<'_> {
+        self.0.stamps()
     }
 }

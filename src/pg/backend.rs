@@ -332,9 +332,10 @@ pub fn set_awaits_shown(awaits: bool) {
 }
 
 /// Whether to record what the current transaction reads ([`crate::capture::read`]).
-pub fn set_reads(reads: bool) {
-    // SAFETY: a variable of this process.
-    unsafe { sys::pgr_reads = reads };
+/// It has no parallel workers if it `is_alone`.
+pub fn set_reads(reads: bool, is_alone: bool) {
+    // SAFETY: variables of this process.
+    unsafe { (sys::pgr_reads, sys::pgr_reads_alone) = (reads, is_alone) };
 }
 
 /// OID of a table whose reads are not recorded now; 0 for none.

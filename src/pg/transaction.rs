@@ -174,6 +174,13 @@ pub fn is_read_only() -> bool {
     unsafe { sys::XactReadOnly }
 }
 
+/// Whether the transaction was declared DEFERRABLE.
+#[must_use]
+pub fn is_deferrable() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::XactDeferrable }
+}
+
 /// Whether the transaction has an XID, which it needs before it can change anything.
 #[must_use]
 pub fn has_xid() -> bool {

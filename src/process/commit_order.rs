@@ -76,6 +76,8 @@ pub fn wait_visible() {
     latch::stop_point(c"replication-commit-visible");
     let (turn, gid) = (&shmem::order().visible, FIRST.get());
     wait_for_turn(turn, gid).until_quietly(|| has_turn(turn, gid));
+    let last = commit_gid::get();
+    shmem::order().revealed.store(last.0, Ordering::SeqCst);
 }
 
 /// Called when the commit is visible. Moves `last_committed_gid`, and wakes the processes that wait

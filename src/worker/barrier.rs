@@ -11,6 +11,8 @@ use pgr_core::changeset::LockMode;
 use pgr_core::ids::Gid;
 use pgr_core::shmem::clock::since_boot;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
+use pgr_core::shmem::stamps::ReadCheck;
+use std::sync::atomic::Ordering;
 
 /// The tickets of this file's requests count on from here. Those of transactions are lower, so the
 /// answers can't be confused.
@@ -117,6 +119,22 @@ pub(super) fn next_holder(hash: u64, mode: LockMode, after: Gid) -> Result<Holde
     })
 }
 
+/// The GID of a late writer that is in a reader's way, if there is one. `None` if this member can't
+/// tell.
+pub(super) fn late_writer(check: ReadCheck) -> Result<Option<Option<Gid>>> {
+    let ticket = next_wait();
+    let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
+    if !send(ToCoordinator::CheckRead { ticket, check }) {
+        return Ok(None);
+    }
+    let is_lost = || !shmem::group().is_open_in(incarnation);
+    let reply = Wait::on(sys::WAIT_EVENT_REPLICATION_VERDICT)
+        .while_member(RequiredState::Online)
+        .find(|| Ok(reply(ticket).or_else(|| is_lost().then_some(None))))?;
+    let writer = |Reply { gid, is_holder }| is_holder.then_some(gid);
+    Ok(reply.flatten().map(writer))
+}
+
 fn send(question: ToCoordinator) -> bool {
     channel::has_coordinator() && channel::request(question).is_ok()
 }
@@ -124,7 +142,7 @@ fn send(question: ToCoordinator) -> bool {
 /// A GID that the coordinator has named.
 struct Reply {
     gid: Gid,
-    /// Whether `gid` is that of a prepared transaction which holds the key in question.
+    /// Whether `gid` is that of a transaction which has the key in question.
     is_holder: bool,
 }
 

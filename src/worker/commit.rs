@@ -7,7 +7,7 @@ use super::outgoing::{self, count_sent, finish, has_group, has_timed_out, header
 use super::state;
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
-    last_commit, outcome, reservation, retry, sequence, trips,
+    last_commit, outcome, readers, reservation, retry, sequence, trips,
 };
 use crate::capture::transaction::{self as captured, Pending};
 use crate::capture::{prepare, serializable};
@@ -22,8 +22,8 @@ use pgr_core::certifier::pins::{PinStep, Refusal};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::encode::Relations;
 use pgr_core::changeset::header::{
-    FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_SCHEMA,
-    FLAG_TABLES_COVERED,
+    FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_PLAIN,
+    FLAG_SCHEMA, FLAG_TABLES_COVERED,
 };
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
@@ -35,6 +35,7 @@ use pgr_core::shmem::Chain;
 use pgr_core::shmem::conflicts::Kind;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use pgr_core::shmem::trips::Purpose;
+use pgr_core::writeset::read_set::Detail;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -42,6 +43,7 @@ use std::time::Instant;
 /// because its turn has come or it needs none. Returns false if its local work must be rolled back,
 /// because a helper commits it.
 pub fn pre_commit() -> Result<bool> {
+    readers::before_commit()?;
     sequence::before_commit()?;
     let held = foreign::held();
     if held.is_some() {
@@ -144,7 +146,10 @@ pub(super) fn certify(
     let Commit { gid, time } = wait_verdict(&sent)?;
     group_xid::passed();
     xact_log::expect(gid, shmem::group().me(), about_xid);
-    trips::note(Purpose::Commit, 1, sent.since);
+    match slot().late_ticket.swap(0, Ordering::SeqCst) == sent.ticket {
+        true => trips::note(Purpose::LateCommit, 3, sent.since),
+        false => trips::note(Purpose::Commit, 1, sent.since),
+    }
     backend::end_transaction_timeout();
     fairness::won();
     reservation::used();
@@ -251,6 +256,8 @@ fn multicast(
         }
     } else if serializable::is_plain() {
         flags |= FLAG_PLAIN;
+    } else if serializable::may_be_late() {
+        flags |= FLAG_MAY_BE_LATE;
     }
     // The snapshot GID must be read here: all locks are held, and no code of the transaction is
     // left to run.
@@ -333,6 +340,14 @@ fn note_failure(verdict: ToWorker) {
             fairness::lost(relation);
             fairness::outdated(relation);
             retry::lost(relation, gid);
+        }
+        // The group still has its fragments, unless they are dropped at the rollback.
+        ToWorker::Dependent { relation, .. } => {
+            slot().late_ticket.store(0, Ordering::SeqCst);
+            shmem::count_conflict(relation, Kind::Certification);
+            // Readers of other members send no hints, and may have searched for other entries.
+            let hints = &shmem::sessions().search_hints;
+            hints.want(relation, Detail::All, captured::now());
         }
         ToWorker::Reserved { relation, .. } => {
             failed(relation, Kind::Certification);

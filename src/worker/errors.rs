@@ -23,14 +23,34 @@ fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
     could_not_serialize(match own {
         // Two writers of the same row would have met at its lock. So the conflict must be a
         // read/write dependency.
-        _ if transaction::is_serializable() && have_met => {
-            "read/write dependencies among transactions"
-        }
+        _ if transaction::is_serializable() && have_met => DEPENDENCIES,
         true => "concurrent update",
         false => ON_ANOTHER_MEMBER,
     })
     .detail(format!(
         "A transaction of member {origin} (GID {gid}) concurrently changed {what} of {}.",
+        described(relation)
+    ))
+}
+
+/// The error of a late writer that has a second conflict in this relation, or may have one.
+fn dependent(relation: u32) -> PgError {
+    let second = match relation {
+        0 => "Not all members could confirm that this does no harm.".into(),
+        _ => format!(
+            "It also conflicts with a concurrent transaction in {}.",
+            described(relation)
+        ),
+    };
+    could_not_serialize(DEPENDENCIES).detail(format!(
+        "Another transaction has changed data that this one had read. {second}"
+    ))
+}
+
+/// The error of a reader that has met the late writer with this GID.
+pub(super) fn met_late_writer(relation: u32, gid: Gid) -> PgError {
+    could_not_serialize(DEPENDENCIES).detail(format!(
+        "A concurrent transaction (GID {gid}) has changed {}, and had itself read data that was changed meanwhile.",
         described(relation)
     ))
 }
@@ -83,6 +103,7 @@ pub(super) fn applied_already(replorigin: ReplOrigin<'_>) -> PgError {
     ))
 }
 
+const DEPENDENCIES: &str = "read/write dependencies among transactions";
 const ON_ANOTHER_MEMBER: &str = "concurrent update on another member";
 
 fn could_not_serialize(why: &str) -> PgError {
@@ -195,6 +216,7 @@ pub(super) fn of_verdict(message: ToWorker, own: u64) -> Option<PgError> {
         ToWorker::Refused { ticket, reason } if ticket == own => {
             refused(Refusal::from_bits(reason))
         }
+        ToWorker::Dependent { ticket, relation } if ticket == own => dependent(relation),
         ToWorker::BelowFloor { ticket } if ticket == own => too_old(),
         ToWorker::NotPrimary { ticket } if ticket == own => closed_in(GroupState::NoQuorum),
         ToWorker::FragmentsLost { ticket } if ticket == own => fragments_lost(),

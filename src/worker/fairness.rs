@@ -2,9 +2,9 @@
 //!
 //! With the group's locks, an optimistic session asks for its row locks only at COMMIT. If it keeps
 //! losing, it takes them at once instead, and waits for them. Rows that a SERIALIZABLE transaction
-//! has only read have no locks, so a session that keeps failing on its reads locks the tables in
-//! its next attempts. With local locks, the member reserves the relations of the conflicts
-//! (`reservation.rs`).
+//! has only read have no locks. So in a group whose late writers all fail, a session that keeps
+//! failing on its reads locks the tables in its next attempts. With local locks, the member
+//! reserves the relations of the conflicts (`reservation.rs`).
 
 use super::fragments;
 use super::locks::unasked;
@@ -93,7 +93,8 @@ fn publish() {
 /// Records that the current transaction has failed certification in this relation.
 pub fn outdated(relation: u32) {
     let is_of_reads = transaction::is_serializable() && relation >= FIRST_NORMAL_OID;
-    if !is_of_reads || !shmem::lock_state().mode().serializes_like_one_server() {
+    let mode = shmem::lock_state().mode();
+    if !is_of_reads || !mode.serializes_like_one_server() || mode.passes_late_writers() {
         return;
     }
     let mut outdated = OUTDATED.get();

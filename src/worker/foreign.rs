@@ -8,7 +8,7 @@
 use super::locks::locker::LOCKER;
 use super::locks::{self, ask};
 use super::state;
-use super::{detached, errors, fragments, fresh, group_xid, outgoing};
+use super::{detached, errors, fragments, fresh, group_xid, outgoing, readers};
 use crate::capture::transaction::{self as captured, Extent};
 use crate::capture::{prepare, serializable, trigger};
 use crate::pg::guard::{self, PgError, Result};
@@ -44,6 +44,7 @@ pub fn before_write(name: &str) -> Result<()> {
 
 /// Called before the foreign servers commit. Afterwards the transaction loses against no other.
 pub fn hold() -> Result<()> {
+    readers::before_commit()?;
     singleton::check()?;
     // Its id could still be ended after the foreign servers have committed.
     group_xid::need_changeset()?;

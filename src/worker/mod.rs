@@ -22,6 +22,7 @@ pub mod login;
 pub mod outcome;
 pub mod outgoing;
 pub mod preparing;
+pub mod readers;
 pub mod reservation;
 pub mod retry;
 pub mod roles;

@@ -5,7 +5,9 @@
 //! and ROLLBACK PREPARED are detached changesets, so any member can send them.
 
 use super::state;
-use super::{barrier, commit, detached, fresh, group_xid, last_commit, locks, outcome, outgoing};
+use super::{
+    barrier, commit, detached, fresh, group_xid, last_commit, locks, outcome, outgoing, readers,
+};
 use crate::capture::{prepare, role_names, row_hashes, serializable, transaction as captured};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
@@ -55,6 +57,7 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
         return Ok(PrepareAction::Alone);
     }
     guard::check_interrupts()?;
+    readers::before_commit()?;
     let advisory = locks::advisory_of_transaction();
     if !outgoing::has_group()?
         || !is_ordered()

@@ -73,6 +73,8 @@ mod schema_ahead;
 mod sequence_locks;
 mod sequences;
 mod serializable;
+mod serializable_rates;
+mod serializable_searches;
 mod sessions;
 mod size;
 mod start;

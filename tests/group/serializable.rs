@@ -10,12 +10,15 @@ const TABLES: &str = "CREATE TABLE visit (id int4 PRIMARY KEY, who int4, at int8
      CREATE TABLE other (id int4 PRIMARY KEY, v int8 NOT NULL);
      INSERT INTO other VALUES (1, 0);";
 
-/// On member 1: searches, has member 2 write, writes elsewhere, commits.
+/// On member 1: searches, has member 2 write, writes what that has read, commits.
 fn search_and_write(group: &TestGroup, search: &str, meanwhile: &str) -> Result<(), Error> {
     let mut client = group.client(1);
     client.batch_execute("SET enable_seqscan = off; BEGIN ISOLATION LEVEL SERIALIZABLE")?;
     client.batch_execute(search)?;
-    group.execute(2, &format!("{BEGIN}; {meanwhile}; COMMIT"));
+    group.execute(
+        2,
+        &format!("{BEGIN}; SELECT FROM other; {meanwhile}; COMMIT"),
+    );
     client.batch_execute("UPDATE other SET v = v + 1; COMMIT")
 }
 

@@ -6,7 +6,7 @@ use crate::reload;
 use crate::sequence::{Sequence, Values};
 use crate::session_state::SessionState;
 use crate::wire::{Answer, Failure, Session, TRIPS_BEFORE_LOAN};
-use crate::workload::{LENGTH, Step};
+use crate::workload::{LENGTH, SEARCHES, Step};
 
 /// Classes of SQLSTATEs that neither a conflict nor a fault explains: unsupported feature, invalid
 /// data, violated constraint, unknown name, internal error.
@@ -65,7 +65,14 @@ impl<'a> Client<'a> {
     }
 
     fn body(&mut self, steps: &[Step]) -> Result<Vec<Option<Vec<u64>>>, Failure> {
-        self.session.query(self.level.begin())?;
+        let only_reads = |step: &Step| matches!(step, Step::Read { locks: false, .. });
+        let mode = match steps.len() {
+            2 if steps.iter().all(only_reads) => " READ ONLY",
+            4 if steps.iter().all(only_reads) => " READ ONLY DEFERRABLE",
+            _ => "",
+        };
+        self.session
+            .query(&format!("{}{mode}", self.level.begin()))?;
         let violation = self.state.check(&mut self.session)?;
         self.report(violation);
         steps.iter().map(|step| self.run(step)).collect()
@@ -79,9 +86,10 @@ impl<'a> Client<'a> {
     fn run(&mut self, step: &Step) -> Result<Option<Vec<u64>>, Failure> {
         let session = &mut self.session;
         match *step {
-            Step::Read { key, locks } => {
+            Step::Read { key, locks, search } => {
+                let search = SEARCHES[search].replace("$k", &key.to_string());
                 let locks = if locks { " FOR UPDATE" } else { "" };
-                let sql = format!("SELECT elements FROM list WHERE key = {key}{locks}");
+                let sql = format!("SELECT elements FROM {search}{locks}");
                 return Ok(Some(elements(&session.query(&sql)?)));
             }
             Step::Append {

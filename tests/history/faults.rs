@@ -3,6 +3,7 @@
 //! one.
 
 use crate::TIMEOUT;
+use crate::level::Isolation;
 use crate::load::Load;
 use crate::members::Group;
 use local_group::group::query_one;
@@ -76,6 +77,7 @@ impl<'a> Faults<'a> {
         let long = rounds > 1;
         for _ in 0..rounds {
             self.await_loans();
+            self.await_late_writers();
             let mut left = self.kinds();
             while !left.is_empty() {
                 let fault = left.swap_remove(self.rng.below(left.len() as u64) as usize);
@@ -136,6 +138,25 @@ impl<'a> Faults<'a> {
         if self.load.level().locks() == "group" {
             let before = uses();
             wait_for(TIMEOUT, || (uses() > before).then_some(())).expect("a loan is used");
+        }
+    }
+
+    /// Fails unless SERIALIZABLE writers pass with outdated reads, where the level lets them.
+    fn await_late_writers(&self) {
+        let sql =
+            "SELECT round_trips FROM pg_stat_replication_round_trips WHERE purpose = 'late commit'";
+        let of = |server| support::watch(server, "postgres")?.query_one(sql, &[]);
+        let trips = || {
+            self.group
+                .servers
+                .iter()
+                .map(|s| of(s).expect(sql).get::<_, i64>(0))
+                .sum::<i64>()
+        };
+        let level = self.load.level();
+        if level.locks() == "group" && level.isolation == Isolation::Serializable {
+            let before = trips();
+            wait_for(TIMEOUT, || (trips() > before).then_some(())).expect("a late writer passes");
         }
     }
 

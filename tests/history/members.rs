@@ -11,13 +11,15 @@ use support::daemons::corosync::Corosync;
 
 /// The lists, as rows, and what other steps use.
 pub fn schema() -> String {
-    let list = "CREATE TABLE list (key int4 PRIMARY KEY, elements int4[] NOT NULL);";
+    let list = "CREATE TABLE list (key int4 PRIMARY KEY, elements int4[] NOT NULL);
+        CREATE INDEX ON list ((key::text || '/') text_pattern_ops);
+        CREATE INDEX ON list ((key::numeric)); CREATE INDEX ON list USING gin ((ARRAY[key]));";
     [list, &reload::schema(), sequence::SCHEMA].join("\n")
 }
 
 /// For every server here. Clients lock lists in any order, and should not stand still for it; those
 /// that have given up should not leave sessions behind that wait for a lock.
-pub const CONFIGURATION: &str = "shared_buffers = 64MB\nmax_connections = 60\ndeadlock_timeout = 100ms\nclient_connection_check_interval = 1s\nlog_line_prefix = '%m [%p] %q%a '\n";
+pub const CONFIGURATION: &str = "enable_seqscan = off\nshared_buffers = 64MB\nmax_connections = 60\ndeadlock_timeout = 100ms\nclient_connection_check_interval = 1s\nlog_line_prefix = '%m [%p] %q%a '\n";
 
 /// The programs that a variable names, or those of a build here.
 pub fn programs(variable: &str, build: &str) -> PathBuf {

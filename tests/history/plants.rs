@@ -43,7 +43,11 @@ fn wrote<const N: usize>(session: u64, appends: [(u64, u64); N]) -> Transaction 
 
 /// Reads alone, committed.
 fn saw<const N: usize>(session: u64, lists: [(u64, &[u64]); N]) -> Transaction {
-    let read = |(key, _)| Step::Read { key, locks: false };
+    let read = |(key, _)| Step::Read {
+        key,
+        locks: false,
+        search: 0,
+    };
     let reads = lists.map(|(_, list)| Some(list.to_vec())).into();
     let steps = lists.map(read).into();
     (session, steps, Outcome::Committed(reads))

@@ -16,6 +16,19 @@ const OTHER: u64 = 150;
 /// Advisory locks of each kind.
 const LOCKS: u64 = 4;
 
+/// Ways to find the list with the key `$k`. At SERIALIZABLE, each has other keys for its predicate.
+pub const SEARCHES: [&str; 9] = [
+    "list WHERE key = $k",
+    "list WHERE key = $k",
+    "list WHERE key = $k",
+    "list WHERE key BETWEEN $k AND $k + 300 AND key + 0 = $k",
+    "(SELECT * FROM list WHERE key >= $k ORDER BY key LIMIT 1) l WHERE key = $k",
+    "list WHERE key::text || '/' LIKE '$k/%'",
+    "list WHERE key::numeric BETWEEN $k - 0.5 AND $k + 0.5",
+    "list WHERE ARRAY[key] @> '{$k}'",
+    "list WHERE key + 0 = $k",
+];
+
 /// What a transaction does in one statement.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
@@ -29,6 +42,8 @@ pub enum Step {
         key: u64,
         /// FOR UPDATE.
         locks: bool,
+        /// Its place in [`SEARCHES`].
+        search: usize,
     },
     SessionState(session_state::Action),
     Reload(reload::Action),
@@ -101,9 +116,15 @@ impl Keys {
                 upsert: rng.per_mille(300),
             }
         } else {
+            let locks = rng.per_mille(100);
             Step::Read {
                 key: key(slot, appends.load(Ordering::Relaxed)),
-                locks: rng.per_mille(100),
+                locks,
+                search: if locks {
+                    0
+                } else {
+                    rng.below(SEARCHES.len() as u64) as usize
+                },
             }
         }
     }
@@ -114,7 +135,11 @@ impl Keys {
             let count = self.appends[slot as usize].load(Ordering::Relaxed);
             (0..=count / LENGTH).map(move |turn| turn * HOT + slot)
         });
-        let lists = all.map(|key| Step::Read { key, locks: false });
+        let lists = all.map(|key| Step::Read {
+            key,
+            locks: false,
+            search: 0,
+        });
         lists
             .chain([Step::Reload(reload::Action::ReadAlone)])
             .collect()

@@ -233,6 +233,7 @@ impl Server {
             }
             // Sessions look at shared memory in each step, so nobody must be woken.
             Effect::Wake(_)
+            | Effect::Late(_)
             | Effect::LoginsChange(_)
             | Effect::Placement(_)
             | Effect::Collations(_) => {}

@@ -9,6 +9,7 @@ mod faults;
 mod group_xids;
 mod helper;
 mod host;
+mod late;
 mod link;
 mod lockers;
 mod locking;

@@ -163,7 +163,7 @@ pub fn child_entries(id: u32, parent: u64, detail: Detail) -> Vec<u64> {
     match detail {
         Detail::Some => Vec::new(),
         Detail::Prefixes => vec![children_of(parent)],
-        Detail::Ranges => std::iter::once(children_of(parent))
+        Detail::Ranges | Detail::All => std::iter::once(children_of(parent))
             .chain(buckets)
             .collect(),
     }

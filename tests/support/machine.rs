@@ -12,6 +12,7 @@ use pgr_core::locks::table::{Head, Lists, Record, Table};
 use pgr_core::replica;
 use pgr_core::shmem::cancels::Cancels;
 use pgr_core::shmem::control::Reports;
+use pgr_core::shmem::stamps::{self, KeyCell, RelationCell, Stamps};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -66,6 +67,7 @@ pub struct Shared {
     pub lock_state: SharedLockState,
     pub reports: Reports,
     pub cancels: Cancels,
+    stamps: (stamps::Head, [RelationCell; 7], [KeyCell; 31]),
     pub backend_states: Vec<BackendLockState>,
     pub locals: RefCell<[Local; SLOTS]>,
     memory: RefCell<Box<Memory>>,
@@ -92,6 +94,7 @@ impl Machine {
             lock_state: SharedLockState::default(),
             reports: Reports::default(),
             cancels: Cancels::default(),
+            stamps: Default::default(),
             backend_states: (0..slots).map(|_| BackendLockState::default()).collect(),
             locals: RefCell::default(),
             memory: RefCell::new(Memory::new(slots, records)),
@@ -239,6 +242,15 @@ impl replica::Server for Machine {
         };
         self.readings.set((self.time.get(), count));
         self.now() + Duration::from_nanos(count.min(999))
+    }
+
+    fn stamps(&self) -> Stamps<'_> {
+        let (head, relations, keys) = &self.0.stamps;
+        Stamps {
+            head,
+            relations,
+            keys,
+        }
     }
 
     fn reports(&self) -> &Reports {

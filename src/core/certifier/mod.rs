@@ -8,6 +8,7 @@ mod checkpoint;
 mod history;
 mod index;
 pub mod pins;
+pub mod questions;
 #[cfg(test)]
 mod reference;
 mod reservation;
@@ -163,6 +164,18 @@ impl Certifier {
         self.reservations.judged(origin);
         self.extend_digest(verdict);
         verdict
+    }
+
+    /// Whether [`Certifier::certify_from`] would pass these keys. It changes nothing.
+    pub fn admits(
+        &mut self,
+        from: (Source, MemberId),
+        snapshot: Gid,
+        keys: impl Iterator<Item = Key>,
+    ) -> bool {
+        let admits = self.judge(from, snapshot, keys).is_ok();
+        self.pending.clear();
+        admits
     }
 
     /// Stores a member's report: it has committed everything up to `horizon`, and none of its

@@ -14,10 +14,11 @@ use crate::changeset::header::{
 };
 use crate::changeset::{Key, LockMode};
 use crate::codec::{Codec, fields, variants};
-use crate::ids::{Gid, Incarnation, MemberId};
+use crate::ids::{FIRST_NORMAL_OID, Gid, Incarnation, MemberId};
 use crate::limits::{FOREIGN_COMMIT_MICROS, PINNED_KEYS_MAX};
 use crate::locks::key::Lock;
 use crate::writeset::database::existence;
+use crate::writeset::footprint::Access;
 use crate::writeset::key::{
     KEY_BLIND, KEY_LOCK_ONLY, KEY_PLAIN, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY,
 };
@@ -139,16 +140,6 @@ struct Pin {
 }
 
 fields!(Pin { hash, mode, flags });
-
-impl Codec for LockMode {
-    fn put(&self, out: &mut impl bytes::BufMut) {
-        out.put_u8(*self as u8);
-    }
-
-    fn get(bytes: &mut &[u8]) -> Option<Self> {
-        LockMode::ALL.get(usize::from(u8::get(bytes)?)).copied()
-    }
-}
 
 /// What the certifier's summary must know of a pin's key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -313,6 +304,56 @@ impl Pins {
         later
             .find(|(_, pinned)| is_in_way(pinned))
             .map(|(gid, _)| *gid)
+    }
+
+    /// Whether nothing is pinned by a transaction from before the rules of release 0.6.0.
+    #[must_use]
+    pub fn are_all_placed(&self) -> bool {
+        self.places.len() == self.holders.len()
+    }
+
+    /// The keys that the transaction with this name has used, unless it is plain. `None` if their
+    /// relations are not known.
+    #[must_use]
+    pub fn used_by(&self, name: &[u8]) -> Option<Vec<Access>> {
+        let Some(gid) = self.prepared(name) else {
+            return Some(Vec::new());
+        };
+        let pins = self.holders[&gid].pins.iter().zip(self.places.get(&gid)?);
+        let counts = |(pin, place): &(&Pin, &Place)| {
+            pin.flags & KEY_PLAIN == 0 && place.relation >= FIRST_NORMAL_OID
+        };
+        let access = |(pin, place): (&Pin, &Place)| Access {
+            hash: pin.hash,
+            mode: pin.mode,
+            relation: place.relation,
+        };
+        Some(pins.filter(counts).map(access).collect())
+    }
+
+    /// Makes all pinned reads of a table count for the `whole` of it.
+    pub fn widen_reads(&mut self, whole: Access) {
+        let wide = Pin {
+            hash: whole.hash,
+            mode: whole.mode,
+            flags: KEY_READ,
+        };
+        for (gid, Pinned { pins, .. }) in &mut self.holders {
+            // Each read of a table has the key of that.
+            let of_table = |mode| Pin { mode, ..wide };
+            let has_read =
+                (LockMode::ALL.iter()).any(|m| pins.binary_search(&of_table(*m)).is_ok());
+            if has_read && let Err(at) = pins.binary_search(&wide) {
+                pins.insert(at, wide);
+                let place = Place {
+                    relation: whole.relation,
+                    is_exact: true,
+                };
+                (self.places.entry(*gid)).and_modify(|places| places.insert(at, place));
+                *self.index.entry(wide).or_default() += 1;
+                self.count += 1;
+            }
+        }
     }
 
     /// GIDs of the commits on foreign servers that [`Pins::unpin`] can end, in ascending order.

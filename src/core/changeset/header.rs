@@ -41,6 +41,9 @@ pub const FLAG_TABLES_COVERED: u16 = 4096;
 /// Sessions can find every lock of this prepared transaction, and wait for it
 /// (`capture/prepare.rs`).
 pub const FLAG_LOCKS_LISTED: u16 = 8192;
+/// The transaction is SERIALIZABLE, and has stamped what it has read. So it may pass although that
+/// is outdated (`certifier/README.md`).
+pub const FLAG_MAY_BE_LATE: u16 = 16384;
 /// All flags. A header with any other bit is refused.
 pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_AWAITED
@@ -54,7 +57,8 @@ pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_GROUP_XID
     | FLAG_RISING_TIME
     | FLAG_TABLES_COVERED
-    | FLAG_LOCKS_LISTED;
+    | FLAG_LOCKS_LISTED
+    | FLAG_MAY_BE_LATE;
 /// A flag in the encoded header only: the entries are compressed blocks.
 pub(super) const FLAG_BLOCKS: u16 = 16;
 

@@ -12,13 +12,14 @@ use super::step::Coordinator;
 use crate::certifier::Verdict;
 use crate::certifier::pins::{PinStep, Refusal};
 use crate::changeset::header::{
-    FLAG_DETACHED, FLAG_LOCKS_LISTED, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT,
-    FLAG_TABLES_COVERED, Header,
+    FLAG_DETACHED, FLAG_LOCKS_LISTED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA,
+    FLAG_STRICT, FLAG_TABLES_COVERED, Header, ISOLATION_SERIALIZABLE,
 };
 use crate::changeset::{Key, LockMode};
 use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId};
 use crate::locks::directory::{Claim, Directory};
 use crate::writeset::database::scoped_hash;
+use crate::writeset::footprint::{Access, Footprint, is_read, reshaped};
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::{KEY_NEW, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 
@@ -90,7 +91,14 @@ impl Replicated {
             header.flags &= !FLAG_LOCKS_LISTED;
         }
         let keys = keys.map(self.narrowing(&header, claim));
-        let verdict = self.certify((&header, step), keys, digest_gids)?;
+        let verdict = self.certify((&header, step), keys.clone(), digest_gids)?;
+        // A prepared transaction keeps no lock on a table that it has only read.
+        let may_reshape = header.flags & FLAG_SCHEMA != 0 && self.has_rules();
+        if may_reshape && matches!(verdict, Verdict::Pass { .. }) {
+            for whole in reshaped(header.database_number(), keys) {
+                self.pins.widen_reads(whole);
+            }
+        }
         if let Verdict::Pass { gid, .. } = verdict
             && self.directory.is_on
         {
@@ -101,6 +109,51 @@ impl Replicated {
             }
         }
         Ok(verdict)
+    }
+
+    /// Opens a question about a changeset that has failed, if that is only for its reads. Returns
+    /// whether it did.
+    pub fn ask(
+        &mut self,
+        header: &Header,
+        claim: Claim,
+        keys: impl Iterator<Item = Key> + Clone,
+    ) -> bool {
+        let kind = FLAG_MAY_BE_LATE | FLAG_SCHEMA | FLAG_PINS | FLAG_DETACHED;
+        let others = keys.clone().filter(|key| !is_read(key));
+        header.flags & kind == FLAG_MAY_BE_LATE
+            && self.admits(header, others.map(self.narrowing(header, Some(claim))))
+            && Footprint::of(keys).is_some_and(|footprint| self.questions.ask(self.seq, footprint))
+    }
+
+    /// What a changeset has used if it passes, as far as late writers must know; `None` stands for
+    /// everything.
+    ///
+    /// Locks and writes count like reads: a foreign key reads by a lock, and an insert learns that
+    /// its key is free. A schema change counts as a use of the tables that it has [`reshaped`].
+    pub fn used(
+        &self,
+        (header, step): (&Header, Option<&PinStep>),
+        keys: impl Iterator<Item = Key> + Clone,
+    ) -> Option<Vec<Access>> {
+        let mut used = Vec::new();
+        if self.questions.roster().is_none() {
+            return Some(used);
+        }
+        if let Some(PinStep::Decide {
+            name,
+            commits: true,
+        }) = step
+        {
+            return self.pins.used_by(name);
+        }
+        if header.flags & FLAG_SCHEMA != 0 {
+            used = reshaped(header.database_number(), keys.clone());
+        }
+        if header.isolation == ISOLATION_SERIALIZABLE {
+            used.extend(keys.filter_map(|key| Access::of(&key)));
+        }
+        Some(used)
     }
 
     fn unlocked(
@@ -218,11 +271,12 @@ impl Coordinator {
     }
 
     /// Tells the lock manager of the directory, if that has another version than `before`.
-    pub(super) fn show_directory(&self, before: u64, out: &mut Vec<Effect>) {
+    pub(super) fn show_directory(&mut self, before: u64, out: &mut Vec<Effect>) {
         let directory = &self.replicated.directory;
         if directory.version != before {
             let copy = Box::new(directory.clone());
             out.push(Effect::Directory(copy, self.replicated.last_gid()));
+            self.follow_roster(out);
         }
     }
 }

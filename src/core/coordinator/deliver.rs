@@ -2,10 +2,10 @@
 //! recovery.
 
 use super::dispatch::{Payload, Work};
-use super::event::{Effect, GcsCommand, GroupParameters, Outcome, RecoveryAction};
+use super::event::{Effect, GcsCommand, GroupParameters, Notice, Outcome, RecoveryAction};
 use super::in_flight::{Auxiliary, Own, OwnWorker, Passed};
 use super::message::{self, Message, MessageError};
-use super::open_transactions::Fragments;
+use super::open_transactions::{FragmentPosition, Fragments};
 use super::replicated::Replicated;
 use super::step::Coordinator;
 use super::streaming::StreamingState;
@@ -21,11 +21,21 @@ use crate::changeset::header::{
 use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MessageId};
+use crate::locks::directory::Claim;
 use crate::mode::Release;
 use crate::writeset::database::{DATABASES, concerns_logins, existence, scoped};
+use crate::writeset::footprint::is_read;
 use crate::writeset::key::KEY_READ;
 use crate::writeset::read_set::searched;
 use bytes::Bytes;
+
+/// The verdict on a changeset that has not failed.
+enum Judged {
+    /// Its GID, the GID that it depends on, and the places of its fragments.
+    Passed(Gid, Gid, Vec<FragmentPosition>),
+    /// It has opened a question, and its origin may send it again with this claim.
+    Late(Claim),
+}
 
 impl Coordinator {
     /// Handles the next event of the engine.
@@ -195,6 +205,11 @@ impl Coordinator {
             Ok(Message::Rules(report)) => {
                 self.replicated.report(id.member, report);
                 self.replicated.adopt_rules();
+                self.follow_roster(out);
+            }
+            Ok(Message::Answer(report, question, objection)) => {
+                self.replicated.report(id.member, report);
+                self.answered((question, objection), id.member, out);
             }
             Ok(Message::NoRoom(report, first)) => {
                 self.replicated.report(id.member, report);
@@ -221,41 +236,27 @@ impl Coordinator {
         }
     }
 
-    /// Certifies a delivered changeset. If its worker on this member still waits, that worker
-    /// commits it; otherwise a helper does.
-    fn changeset(
+    /// Gives a delivered changeset its verdict.
+    fn certify(
         &mut self,
         delivery: &Delivery,
-        bytes: Bytes,
-        own: Option<OwnWorker>,
+        changeset: &Changeset<'_>,
+        step: Option<&PinStep>,
         out: &mut Vec<Effect>,
-    ) {
-        let ticket = own.as_ref().map(|own| own.ticket);
-        let (origin, digest_gids) = (delivery.id.member, self.config.parameters.digest_gids);
-        // A changeset that can't be decoded gets no GID on any member. Compressed rows are the
-        // exception: only helpers decode them.
-        let Some(changeset) = self.open(&bytes, delivery.id) else {
-            return self.verdict(ticket, Outcome::Malformed, out);
-        };
-        let mut streamed = None;
-        let fragments = match changeset.fragments() {
-            None => Vec::new(),
-            Some(list) => {
-                let all = self.replicated.fragments(delivery.id, list.of);
-                streamed = all.and_then(Fragments::first);
-                match self.replicated.close(delivery.id, list) {
-                    Some(fragments) => fragments,
-                    // The state of the order has no such fragments, so the changeset fails on every
-                    // member.
-                    None => return self.verdict(ticket, Outcome::FragmentsLost, out),
-                }
-            }
-        };
-        let claim = message::claim(&delivery.payload);
-        let (header, outline) = (changeset.header(), changeset.outline());
-        let step = PinStep::of(&changeset);
-        if self.replicated.fences((header, step.as_ref()), claim) {
-            return self.verdict(ticket, Outcome::Fenced, out);
+    ) -> Result<Judged, Outcome> {
+        let (header, claim) = (changeset.header(), message::claim(&delivery.payload));
+        let question = message::question(&delivery.payload);
+        let late = question.and_then(|question| self.replicated.questions.close(question));
+        let late = late.filter(|late| late.awaited.is_empty());
+        let places = |list| self.replicated.places(delivery.id, list);
+        // If the state of the order lacks the fragments, the changeset fails on every member.
+        let fragments = changeset.fragments().map_or(Some(Vec::new()), places);
+        let fragments = fragments.ok_or(Outcome::FragmentsLost)?;
+        if self.replicated.fences((header, step), claim) {
+            return Err(Outcome::Fenced);
+        }
+        if question.is_some() && late.is_none() {
+            return Err(Outcome::Dependent { relation: 0 });
         }
         if header.isolation == ISOLATION_SERIALIZABLE {
             // Writers learn of the search even if this transaction now fails because of them. So a
@@ -271,43 +272,92 @@ impl Coordinator {
         // from being forgotten, so helpers skip it instead.
         // One that has pinned its keys has pinned its database, too. It must pass even if its
         // snapshot lies below the floor, where this key could not be checked.
-        let is_promised = header.flags & FLAG_RISING_TIME != 0
-            && self.replicated.pins.is_held(header, step.as_ref());
+        let is_promised =
+            header.flags & FLAG_RISING_TIME != 0 && self.replicated.pins.is_held(header, step);
         let exists =
             ((database != 0 || header.flags & FLAG_STRICT != 0) && !detached && !is_promised)
                 .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
         let keys = changeset.keys().map(scoped(database)).chain(exists);
-        let verdict = (self.replicated).judge((header, step.as_ref()), claim, keys, digest_gids);
+        let used = self.replicated.used((header, step), keys.clone());
+        let checked = keys.clone().filter(|key| late.is_none() || !is_read(key));
+        let digest_gids = self.config.parameters.digest_gids;
+        let verdict = (self.replicated).judge((header, step), claim, checked, digest_gids);
         self.counts.contention.certified += 1;
-        let is_contended = verdict.map_or(true, |verdict| is_contended(&changeset, verdict));
+        let is_contended = verdict.map_or(true, |verdict| is_contended(changeset, verdict));
         self.counts.contention.contended += u64::from(is_contended);
         if header.flags & FLAG_RESERVED != 0 {
-            self.replicated.reservations_mut().end(origin);
+            self.replicated.reservations_mut().end(header.origin);
+        }
+        match (verdict.map_err(Outcome::Refused)?, claim) {
+            (Verdict::Pass { gid, depends_on }, _) => {
+                let written = late.map(|late| late.footprint.written);
+                self.overtake(gid, used, &written.unwrap_or_default(), out);
+                Ok(Judged::Passed(gid, depends_on, fragments))
+            }
+            (Verdict::Reserved { relation, member }, _) => {
+                Err(Outcome::Reserved { relation, member })
+            }
+            (_, Some(claim)) if question.is_none() && self.replicated.ask(header, claim, keys) => {
+                Ok(Judged::Late(claim))
+            }
+            (
+                Verdict::Conflict {
+                    relation,
+                    gid,
+                    origin,
+                },
+                _,
+            ) => Err(Outcome::Conflict {
+                relation,
+                gid,
+                origin,
+            }),
+            (Verdict::BelowFloor, _) => Err(Outcome::BelowFloor),
+        }
+    }
+
+    /// Handles a delivered changeset. If it passes, and its worker on this member still waits, that
+    /// worker commits it; otherwise a helper does.
+    fn changeset(
+        &mut self,
+        delivery: &Delivery,
+        bytes: Bytes,
+        own: Option<OwnWorker>,
+        out: &mut Vec<Effect>,
+    ) {
+        let (ticket, origin) = (own.as_ref().map(|own| own.ticket), delivery.id.member);
+        // A changeset that can't be decoded gets no GID on any member. Compressed rows are the
+        // exception: only helpers decode them.
+        let Some(changeset) = self.open(&bytes, delivery.id) else {
+            return self.verdict(ticket, Outcome::Malformed, out);
+        };
+        let (header, outline) = (changeset.header(), changeset.outline());
+        let (claim, step) = (message::claim(&delivery.payload), PinStep::of(&changeset));
+        let ahead = changeset.fragments().map(|list| list.of);
+        let streamed = ahead.and_then(|of| self.replicated.fragments(delivery.id, of)?.first());
+        let judged = self.certify(delivery, &changeset, step.as_ref(), out);
+        let is_unjudged = matches!(judged, Err(Outcome::FragmentsLost | Outcome::Fenced));
+        if header.flags & FLAG_RESERVED != 0 && !is_unjudged {
             self.reserving.used(ticket);
         }
-        let (gid, depends_on) = match verdict {
-            Ok(Verdict::Pass { gid, depends_on }) => (gid, depends_on),
-            failed => {
-                self.counts.certification_failures += u64::from(own.is_some());
-                let outcome = match failed {
-                    Err(refusal) => Outcome::Refused(refusal),
-                    Ok(Verdict::Conflict {
-                        relation,
-                        gid,
-                        origin,
-                    }) => Outcome::Conflict {
-                        relation,
-                        gid,
-                        origin,
-                    },
-                    Ok(Verdict::Reserved { relation, member }) => {
-                        Outcome::Reserved { relation, member }
-                    }
-                    _ => Outcome::BelowFloor,
-                };
+        if let Some(of) = ahead.filter(|_| !matches!(judged, Ok(Judged::Late(_)))) {
+            self.replicated.drop_fragments(delivery.id, of);
+        }
+        if let Some(question) = message::question(&delivery.payload) {
+            let gid = judged.is_ok().then(|| self.replicated.last_gid());
+            out.push(Effect::Notice(Notice::Closed(question, gid)));
+        }
+        let (gid, depends_on, fragments) = match judged {
+            Ok(Judged::Passed(gid, depends_on, fragments)) => (gid, depends_on, fragments),
+            Ok(Judged::Late(claim)) => {
+                return self.opened(delivery.seq, (claim, bytes.clone()), own, out);
+            }
+            Err(outcome) => {
+                self.counts.certification_failures += u64::from(own.is_some() && !is_unjudged);
                 return self.verdict(ticket, outcome, out);
             }
         };
+        let (detached, database) = (header.flags & FLAG_DETACHED != 0, header.database_number());
         let time = self.replicated.commit_time(header);
         if header.flags & FLAG_SCHEMA != 0 && changeset.keys().any(concerns_logins) {
             out.push(Effect::LoginsChange(gid));
@@ -457,7 +507,7 @@ impl Coordinator {
             );
             return self.fail_until(RecoveryAction::Resync, reason, out);
         }
-        if self.in_flight.awaits_delivery() {
+        if self.in_flight.awaits_delivery() || self.asking.has_own() {
             let reason =
                 "this member lagged beyond the group's log while transactions were in flight";
             return self.fail_until(RecoveryAction::Time, reason.into(), out);
@@ -467,6 +517,7 @@ impl Coordinator {
         // The lock manager may have missed the ends of transactions, even if the version is its
         // own.
         self.show_directory(0, out);
+        self.show_questions(out);
         self.in_flight.restored();
         self.waiting.restored(self.in_flight.last_sent());
         self.reserving.restored();

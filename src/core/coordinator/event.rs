@@ -12,6 +12,7 @@ use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
 use crate::limits;
 use crate::locks::directory::{Claim, Directory, Order};
 use crate::shmem::imsg::message::ToHelper;
+use crate::writeset::footprint::{Access, Footprint};
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
 
@@ -213,6 +214,13 @@ pub enum Event {
         /// Only transactions with a higher GID count.
         after: Gid,
     },
+    /// This member's answer to [`Notice::Opened`].
+    Answer {
+        /// The question.
+        question: u64,
+        /// The relation by which the writer fails, if it does.
+        objection: Option<u32>,
+    },
     /// A helper has started and is free.
     HelperReady {
         /// Number of the helper, from 0 to [`Config::helpers`].
@@ -361,6 +369,10 @@ pub enum Effect {
         /// The detail in which writers should name their entries.
         detail: Detail,
     },
+    /// Something has happened that concerns late writers.
+    Notice(Notice),
+    /// The multicast of this process slot and ticket has opened a question.
+    Late((u32, u64)),
     /// The group's state on this server has changed.
     SetState(GroupState),
     /// The membership has changed.
@@ -390,6 +402,36 @@ pub enum Effect {
     /// administrators. The state is [`GroupState::Failed`], and the core ignores all later events
     /// except for refusing requests.
     Fail(String, RecoveryAction),
+}
+
+/// What the total order says about late writers (`certifier/README.md`). Readers must be able to
+/// know of it before any later GID is visible.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Notice {
+    /// A checkpoint at this GID has replaced the state. Its open questions follow.
+    Restored(Gid),
+    /// Other members are asked from here on.
+    Roster {
+        /// Whether late writers can pass at all.
+        is_on: bool,
+        /// Whether this incarnation is among those members.
+        is_asked: bool,
+        /// The last GID so far.
+        last_gid: Gid,
+    },
+    /// The transaction with this GID has used these keys; `None` stands for all.
+    Used(Gid, Option<Vec<Access>>),
+    /// A changeset is late.
+    Opened {
+        /// The question about it.
+        question: u64,
+        /// What it has done.
+        footprint: Footprint,
+        /// Whether [`Event::Answer`] must follow.
+        is_asked: bool,
+    },
+    /// The writer of this question has passed with a GID, or has failed.
+    Closed(u64, Option<Gid>),
 }
 
 impl Effect {
@@ -476,6 +518,11 @@ pub enum Outcome {
         relation: u32,
         /// Member that has the reservation.
         member: MemberId,
+    },
+    /// The transaction is a late writer, and has a second conflict (40001).
+    Dependent {
+        /// Relation of that conflict; 0 if one could only not be ruled out.
+        relation: u32,
     },
     /// The transaction had to be compared with keys that the certifier has dropped (40001).
     BelowFloor,

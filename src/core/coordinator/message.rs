@@ -28,6 +28,8 @@
 //! | fragment of a further database | OID of the database u32, then the fragment |
 //! | rules | nothing |
 //! | no room | position of a transaction's first fragment u64 |
+//! | answer | position of a late changeset u64; 0 u8, or 1 u8 and the OID of a relation u32 |
+//! | late changeset, again | a [`Claim`], the position at which it has come first u64, then the changeset |
 
 use super::stamp::Stamp;
 use crate::changeset;
@@ -63,6 +65,8 @@ const KIND_UNPIN: u8 = 12;
 const KIND_STAMPED: u8 = 13;
 const KIND_RULES: u8 = 14;
 const KIND_NO_ROOM: u8 = 15;
+const KIND_ANSWER: u8 = 16;
+const KIND_AGAIN: u8 = 17;
 /// Earlier releases skip a kind that they don't know, but stop at a version that they don't know.
 /// Skipping [`Message::Rules`] would give them other verdicts, so it has this one.
 const VERSION_OF_RULES: u8 = VERSION | 0x80;
@@ -73,6 +77,7 @@ const UNPIN_BYTES: usize = ENVELOPE_BYTES + 8;
 const NO_ROOM_BYTES: usize = ENVELOPE_BYTES + 8;
 const APPLIED_BYTES: usize = ENVELOPE_BYTES + 16;
 const CLAIMED_BYTES: usize = ENVELOPE_BYTES + Claim::BYTES;
+const AGAIN_BYTES: usize = CLAIMED_BYTES + 8;
 const FRAGMENT_IN_BYTES: usize = ENVELOPE_BYTES + 4;
 const DROP_BYTES: usize = ENVELOPE_BYTES + FRAGMENTS_OF_BYTES;
 
@@ -182,6 +187,9 @@ pub enum Message {
     /// Ends the transaction whose first fragment has this position, because the sender has no room
     /// for the log that it keeps.
     NoRoom(Report, u64),
+    /// The sender's answer to a question about a late writer: the relation by which that fails, if
+    /// it does.
+    Answer(Report, u64, Option<u32>),
 }
 
 /// Reason why a message can't be decoded. It is the same on every member, so all of them skip the
@@ -224,6 +232,31 @@ pub fn claimed(sender: impl Into<Sender>, claim: Claim, changeset: Chunks) -> Ch
     envelope(&mut out, KIND_CLAIMED, sender);
     out[ENVELOPE_BYTES..].copy_from_slice(&claim.encode());
     changeset.behind(Bytes::from_owner(out))
+}
+
+/// Encodes [`Message::Changeset`] for a late writer to whose question all members have agreed.
+#[must_use]
+pub fn again(sender: impl Into<Sender>, claim: Claim, question: u64, changeset: Bytes) -> Chunks {
+    let mut out = [0; AGAIN_BYTES];
+    envelope(&mut out, KIND_AGAIN, sender);
+    out[ENVELOPE_BYTES..CLAIMED_BYTES].copy_from_slice(&claim.encode());
+    put(&mut out, CLAIMED_BYTES, question);
+    Chunks::from(changeset).behind(Bytes::from_owner(out))
+}
+
+/// The question of a delivered changeset that comes for the second time.
+#[must_use]
+pub fn question(payload: &[u8]) -> Option<u64> {
+    (payload.len() >= AGAIN_BYTES && payload[0] == KIND_AGAIN).then(|| get(payload, CLAIMED_BYTES))
+}
+
+/// Encodes [`Message::Answer`].
+#[must_use]
+pub fn answer(sender: impl Into<Sender>, question: u64, objection: Option<u32>) -> Bytes {
+    let mut out = vec![0; ENVELOPE_BYTES];
+    envelope(&mut out, KIND_ANSWER, sender);
+    (question, objection).put(&mut out);
+    Bytes::from(out)
 }
 
 /// The stamp of a changeset that has one, and where the changeset begins.
@@ -396,6 +429,12 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
         KIND_CLAIMED if claim(payload).is_some() => {
             Ok(Message::Changeset(report, payload.slice(CLAIMED_BYTES..)))
         }
+        KIND_AGAIN if claim(payload).and(question(payload)).is_some() => {
+            Ok(Message::Changeset(report, payload.slice(AGAIN_BYTES..)))
+        }
+        KIND_ANSWER => Codec::decoded(&payload[ENVELOPE_BYTES..])
+            .map(|(question, objection)| Message::Answer(report, question, objection))
+            .ok_or(MessageError::Length(payload.len())),
         KIND_STAMPED => (stamped(payload).filter(|_| claim(payload).is_some()))
             .map(|(_, at)| Message::Changeset(report, payload.slice(at..)))
             .ok_or(MessageError::Length(payload.len())),
@@ -458,7 +497,9 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
             ))
         }
         KIND_STATUS | KIND_RESERVE | KIND_RELEASE | KIND_DROP | KIND_APPLIED | KIND_CLAIMED
-        | KIND_UNPIN | KIND_RULES | KIND_NO_ROOM => Err(MessageError::Length(payload.len())),
+        | KIND_UNPIN | KIND_RULES | KIND_NO_ROOM | KIND_AGAIN => {
+            Err(MessageError::Length(payload.len()))
+        }
         kind => Err(MessageError::Kind(kind)),
     }
 }
@@ -479,7 +520,7 @@ pub fn capabilities(payload: &[u8]) -> Capabilities {
 #[must_use]
 pub fn claim(payload: &[u8]) -> Option<Claim> {
     let bytes = payload.get(ENVELOPE_BYTES..CLAIMED_BYTES)?;
-    matches!(payload[0], KIND_CLAIMED | KIND_STAMPED).then(|| Claim::decode(bytes))?
+    matches!(payload[0], KIND_CLAIMED | KIND_STAMPED | KIND_AGAIN).then(|| Claim::decode(bytes))?
 }
 
 /// The role of the sender of a delivered payload.
@@ -596,6 +637,25 @@ mod tests {
     }
 
     #[test]
+    fn golden_bytes_of_an_answer_and_of_a_changeset_that_comes_again() {
+        let bytes = answer(REPORT, 0x0102, Some(3));
+        assert_eq!(bytes[..2], [16, 4]);
+        assert_eq!(
+            bytes[ENVELOPE_BYTES..],
+            [2, 1, 0, 0, 0, 0, 0, 0, 1, 3, 0, 0, 0]
+        );
+        assert_eq!(parse(&bytes), Ok(Message::Answer(REPORT, 0x0102, Some(3))));
+        let bytes = again(REPORT, Claim::default(), 0x0102, "rows".into()).joined();
+        assert_eq!(bytes[..2], [17, 4]);
+        assert_eq!(bytes[CLAIMED_BYTES..], b"\x02\x01\0\0\0\0\0\0rows"[..]);
+        assert_eq!(
+            (claim(&bytes), question(&bytes)),
+            (Some(Claim::default()), Some(0x0102))
+        );
+        assert_eq!(parse(&bytes), Ok(Message::Changeset(REPORT, "rows".into())));
+    }
+
+    #[test]
     fn what_a_member_can_read_stands_where_earlier_releases_wrote_zeros() {
         let capabilities = Capabilities {
             features: 7,
@@ -686,10 +746,10 @@ mod tests {
             parse(&Bytes::from(bytes.clone())),
             Err(MessageError::Length(STATUS_BYTES + 1))
         );
-        bytes[0] = 16;
+        bytes[0] = 18;
         assert_eq!(
             parse(&Bytes::from(bytes.clone())),
-            Err(MessageError::Kind(16))
+            Err(MessageError::Kind(18))
         );
         bytes[1] = 2;
         assert_eq!(parse(&Bytes::from(bytes)), Err(MessageError::Version(2)));

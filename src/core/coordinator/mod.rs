@@ -1,6 +1,7 @@
 //! The coordinator certifies changesets, dispatches them to helpers, and opens and closes the group
 //! on this server. See `README.md`.
 
+mod asking;
 mod availability;
 pub mod backoff;
 pub mod cancel;
@@ -36,8 +37,8 @@ mod waiting;
 
 pub use claims::birth_with_locks;
 pub use event::{
-    Config, Contention, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats, Outcome,
-    PassiveStats, RecoveryAction, Stats,
+    Config, Contention, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats, Notice,
+    Outcome, PassiveStats, RecoveryAction, Stats,
 };
 pub use in_flight::WorkerTicket;
 pub use open_transactions::{Bounds, OpenStats};

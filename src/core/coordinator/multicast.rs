@@ -164,6 +164,7 @@ impl Coordinator {
 
     /// Refuses all held messages. Their workers know for certain that nothing was sent.
     pub(super) fn refuse_held(&mut self, out: &mut Vec<Effect>) {
+        self.refuse_late(out);
         for asker in self.in_flight.refuse_held() {
             self.refuse(Some(asker), Outcome::NotPrimary, out);
         }
@@ -183,7 +184,8 @@ impl Coordinator {
     /// Handles a worker that will not commit its multicast.
     pub(super) fn abandon(&mut self, ticket: WorkerTicket, out: &mut Vec<Effect>) {
         match self.in_flight.abandon(ticket) {
-            Abandoned::Over | Abandoned::Sent => {}
+            Abandoned::Over => self.withdraw_late(ticket, out),
+            Abandoned::Sent => {}
             Abandoned::Unsent => self.verdict(Some(ticket), Outcome::Withdrawn, out),
             Abandoned::Passed(gid, passed) => {
                 let Passed {

@@ -286,14 +286,9 @@ impl Open {
         Some((member, incarnation, FragmentsOf { worker, ticket }))
     }
 
-    /// Ends a transaction whose changeset has come. Returns the places of the fragments that count,
-    /// or `None` if one is missing.
-    pub fn close(
-        &mut self,
-        id: MessageId,
-        list: FragmentList<'_>,
-    ) -> Option<Vec<FragmentPosition>> {
-        let all = self.end(id, list.of)?;
+    /// The places of the fragments that count for a changeset, or `None` if one is missing.
+    pub fn places(&self, id: MessageId, list: FragmentList<'_>) -> Option<Vec<FragmentPosition>> {
+        let all = &self.fragments(id, list.of)?.places;
         let place = |number: u32| all.get(number as usize).copied();
         list.counted().map(|c| place(c.number)).collect()
     }

@@ -6,7 +6,8 @@ use super::event::GroupParameters;
 use super::message::{DigestPoint, Relations, Report, Role};
 use super::open_transactions::{Bounds, FragmentPosition, Fragments, Open, OpenStats};
 use crate::certifier::pins::{PinStep, Pins, Refusal};
-use crate::certifier::{self, Certifier, Reservations, Verdict};
+use crate::certifier::questions::Questions;
+use crate::certifier::{self, Certifier, Reservations, Source, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
 use crate::changeset::header::{FLAG_RISING_TIME, Header};
@@ -30,6 +31,8 @@ const WITH_CATALOGS: u32 = 0x400;
 /// Added with the rules of release 0.6.0. The places of pins and the open transactions follow that
 /// GID.
 const WITH_RULES: u32 = 0x800;
+/// Added once late writers have been able to pass. The questions follow the open transactions.
+const WITH_QUESTIONS: u32 = 0x1000;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -58,6 +61,8 @@ pub struct Replicated {
     pub directory: Directory,
     /// The keys of prepared transactions.
     pub pins: Pins,
+    /// The questions about late writers.
+    pub questions: Questions,
     /// Time of the last commit with [`FLAG_RISING_TIME`]; 0 if there is none.
     last_time: i64,
     /// The last commit for which others have waited in the tables of users, but not in catalogs.
@@ -95,6 +100,7 @@ impl Replicated {
             has_rules: false,
             directory: Directory::default(),
             pins: Pins::default(),
+            questions: Questions::default(),
             last_time: 0,
             catalogs_uncovered: Gid::ZERO,
         }
@@ -159,12 +165,8 @@ impl Replicated {
     }
 
     /// Returns the places of the fragments of a delivered changeset, or `None` if one was not kept.
-    pub fn close(
-        &mut self,
-        id: MessageId,
-        list: FragmentList<'_>,
-    ) -> Option<Vec<FragmentPosition>> {
-        self.open.close(id, list)
+    pub fn places(&self, id: MessageId, list: FragmentList<'_>) -> Option<Vec<FragmentPosition>> {
+        self.open.places(id, list)
     }
 
     /// Statistics of the transactions whose fragments wait for their changesets.
@@ -323,6 +325,15 @@ impl Replicated {
         Ok(verdict)
     }
 
+    /// Whether a changeset that is no schema change would pass with these keys, but for the pins.
+    pub(super) fn admits(&mut self, header: &Header, keys: impl Iterator<Item = Key>) -> bool {
+        let source = Source {
+            database: header.database_number(),
+            is_schema: false,
+        };
+        (self.certifier).admits((source, header.origin), header.snapshot_gid, keys)
+    }
+
     /// The time of the last commit; 0 if there is none.
     #[must_use]
     pub fn last_time(&self) -> i64 {
@@ -388,7 +399,8 @@ impl Replicated {
         let parts = flag(has_pins, WITH_PINS)
             | flag(has_time, WITH_TIME)
             | flag(has_catalogs, WITH_CATALOGS)
-            | flag(self.has_rules, WITH_RULES);
+            | flag(self.has_rules, WITH_RULES)
+            | flag(!self.questions.is_unused(), WITH_QUESTIONS);
         (version | parts).put(&mut out);
         if has_pins {
             self.pins.put(&mut out);
@@ -402,6 +414,9 @@ impl Replicated {
         if self.has_rules {
             self.pins.put_places(&mut out);
             self.open.put(&mut out);
+        }
+        if !self.questions.is_unused() {
+            self.questions.put(&mut out);
         }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
@@ -467,7 +482,11 @@ impl Replicated {
             pins.get_places(from).ok_or_else(damaged)?;
             open = Open::get(from).ok_or_else(damaged)?;
         }
-        let parts = WITH_PINS | WITH_TIME | WITH_CATALOGS | WITH_RULES;
+        let questions = match version.filter(|version| version & WITH_QUESTIONS != 0) {
+            Some(_) => Questions::get(from).ok_or_else(damaged)?,
+            None => Questions::default(),
+        };
+        let parts = WITH_PINS | WITH_TIME | WITH_CATALOGS | WITH_RULES | WITH_QUESTIONS;
         match version.map(|version| version & !parts) {
             Some(VERSION) => {}
             Some(BETWEEN) => {
@@ -492,6 +511,7 @@ impl Replicated {
             referred: open.kept(replicated.since_checkpoint),
             open,
             pins,
+            questions,
             last_time,
             catalogs_uncovered,
             ..replicated
@@ -554,6 +574,7 @@ impl Replicated {
                     has_rules: false,
                     directory,
                     pins: Pins::default(),
+                    questions: Questions::default(),
                     last_time: 0,
                     catalogs_uncovered: Gid::ZERO,
                 })

@@ -1,5 +1,6 @@
 //! The core of the coordinator. It turns each event into effects, does no I/O and reads no clock.
 
+use super::asking::Asking;
 use super::availability::Availability;
 use super::capabilities::PeerCapabilities;
 use super::dispatch::{Applied, Dispatch};
@@ -47,6 +48,8 @@ pub struct Coordinator {
     pub(super) reserving: Reserving,
     /// Pins of foreign commits that must end.
     pub(super) pin_expiry: PinExpiry,
+    /// Own changesets that are late, and questions that must end.
+    pub(super) asking: Asking,
     /// Own transactions that other members stream.
     pub(super) flow_control: FlowControl,
     /// Decides when the group accepts writes on this server.
@@ -92,6 +95,7 @@ impl Coordinator {
             waiting: Waiting::default(),
             reserving: Reserving::new(config.me),
             pin_expiry: PinExpiry::default(),
+            asking: Asking::default(),
             flow_control: FlowControl::default(),
             dispatch: Dispatch::new(
                 (config.helpers, config.pool),
@@ -146,6 +150,18 @@ impl Coordinator {
     #[must_use]
     pub fn digest(&self) -> (Gid, u64) {
         (self.replicated.last_gid(), self.replicated.digest())
+    }
+
+    /// The last GID that is visible here, as far as the core knows.
+    #[must_use]
+    pub fn committed(&self) -> Gid {
+        self.progress.committed
+    }
+
+    /// Whether all that commits from here on was written by release 0.6.0 or a later one.
+    #[must_use]
+    pub fn has_only_current_writers(&self) -> bool {
+        self.replicated.has_rules() && self.replicated.pins.are_all_placed()
     }
 
     /// Whether the core has work as soon as a helper finishes: changesets wait for a helper, or
@@ -286,6 +302,10 @@ impl Coordinator {
                 key,
                 after,
             } => self.tell_holder((worker, ticket), key, after, out),
+            Event::Answer {
+                question,
+                objection,
+            } => self.answer(question, objection, out),
             Event::HelperReady { helper } => self.dispatch.ready(helper),
             Event::HelperApplied { helper, gid } => {
                 let applied = self.dispatch.applied(helper, gid);
@@ -498,6 +518,7 @@ impl Coordinator {
         let is_online = self.state == GroupState::Online;
         (self.reserving).tick(self.replicated.reservations(), is_online);
         self.pin_expiry.tick(&self.replicated.pins, is_online);
+        self.age_questions(out);
         self.report_when_quiet(out);
         if !self.replicated.has_rules() && self.may_send_status() && self.all_run(Release::V0_6) {
             self.offer_status(message::rules(self.sender()), out);

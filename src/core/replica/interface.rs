@@ -3,7 +3,7 @@
 use crate::changeset::fragment::FragmentsOf;
 use crate::coordinator::retention::Space as DiskSpace;
 use crate::coordinator::vitals::{Time, Vitals};
-use crate::coordinator::{self, Outcome, RecoveryAction, Stats};
+use crate::coordinator::{self, Outcome, RecoveryAction, Stats, WorkerTicket};
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::side::Side;
 use crate::gcs::{MemberInfo, View};
@@ -17,6 +17,7 @@ use crate::locks::survey::Findings;
 use crate::shmem::cancels::{Cancels, Request};
 use crate::shmem::control::Reports;
 use crate::shmem::imsg::message::ToHelper;
+use crate::shmem::stamps::{ReadCheck, Stamps};
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
 use std::time::Duration;
@@ -29,6 +30,8 @@ pub trait Server: crate::locks::server::Server {
     fn reports(&self) -> &Reports;
     /// Where they post cancel requests for sessions of other members.
     fn cancels(&self) -> &Cancels;
+    /// Where its SERIALIZABLE readers stamp what they read.
+    fn stamps(&self) -> Stamps<'_>;
 }
 
 /// An event for [`Replica::step`](super::Replica::step).
@@ -41,6 +44,9 @@ pub enum Event {
     /// A session asks for locks and values ahead of their use, and may name a relation whose home
     /// should come to this member.
     Ahead(Ticket, Ahead, Option<Space>),
+    /// A SERIALIZABLE reader has found a note. The answer is an [`Effect::Verdict`], which comes
+    /// only while the member is online.
+    CheckRead(WorkerTicket, ReadCheck),
     /// Another member has sent a frame beside the total order.
     Frame(Side, MemberId, Bytes),
     /// A connection with this member has been opened. The engine has sent nothing over it yet.
@@ -178,6 +184,8 @@ pub enum Effect {
     Cancel(Request),
     /// Aborts this transaction if it is idle, because it keeps too much of the log.
     AbortIdle(FragmentsOf),
+    /// See [`coordinator::Effect::Late`].
+    Late(WorkerTicket),
     /// See [`coordinator::Effect::DroppedForRoom`].
     DroppedForRoom(FragmentsOf),
     /// A SERIALIZABLE transaction has searched this relation; see

@@ -2,12 +2,13 @@
 //! and all that passes between them. See `README.md`.
 
 mod interface;
+pub mod late_writers;
 
 pub use interface::{Condition, Effect, Event, Placement, Server, Severity, Stop, Tick};
 
 use crate::coordinator::cancel::Forwarder;
 use crate::coordinator::supervisor::{Duty, Situation, Supervisor};
-use crate::coordinator::{self, Coordinator, GcsCommand, Outcome};
+use crate::coordinator::{self, Coordinator, GcsCommand, Notice, Outcome};
 use crate::gcs::Gcs;
 use crate::gcs::side::{self, Side};
 use crate::group_state::GroupState;
@@ -16,6 +17,7 @@ use crate::locks::directory::{Claim, Directory};
 use crate::locks::manager::{Manager, Output, Surroundings};
 use crate::locks::stock::Saved;
 use bytes::Bytes;
+use late_writers::LateWriters;
 use std::time::Duration;
 
 /// The lock manager asks the coordinator for read barriers in the name of this worker. No process
@@ -34,6 +36,7 @@ pub struct Replica<S: Server> {
     locks: Manager<S>,
     supervisor: Supervisor,
     cancels: Forwarder,
+    late_writers: LateWriters,
     /// When the member began to give up its locks, because it stops.
     leaving_since: Option<Duration>,
     /// When it began to give up its lead, because it stops.
@@ -57,6 +60,7 @@ impl<S: Server> Replica<S> {
             locks,
             supervisor,
             cancels: Forwarder::default(),
+            late_writers: LateWriters::default(),
             leaving_since: None,
             handing_over_since: None,
             core_effects: Vec::new(),
@@ -95,6 +99,7 @@ impl<S: Server> Replica<S> {
             Event::Core(event) => self.step_core(event, gcs, out),
             Event::Question(ticket, question) => self.locks.question(ticket, question),
             Event::Ahead(ticket, request, fetches) => self.locks.ahead(ticket, request, fetches),
+            Event::CheckRead(who, check) => self.late_writers.check(who, check),
             Event::Frame(side, from, frame) => self.frame(side, from, frame, out),
             Event::Connected(member) => {
                 self.supervisor.reached(self.locks.server().reports());
@@ -187,6 +192,8 @@ impl<S: Server> Replica<S> {
                     .confirmed(matches!(outcome, Outcome::BarrierReached { .. }));
             }
             Core::Passed { gid, origin, claim } => return self.passed(gid, origin, claim),
+            Core::Notice(notice) => return self.notice(notice),
+            Core::Late(who) => Effect::Late(who),
             Core::Directory(directory, last_gid) => {
                 self.follow(*directory, last_gid, out);
                 Effect::Placement(self.placement(gcs))
@@ -218,6 +225,36 @@ impl<S: Server> Replica<S> {
             Core::Fail(reason, cure) => Effect::Fail(reason, cure),
         };
         out.push(effect);
+    }
+
+    fn notice(&mut self, notice: Notice) {
+        let stamps = self.locks.server().stamps();
+        if let Some((question, objection)) = self.late_writers.follow(notice, stamps) {
+            let answer = coordinator::Event::Answer {
+                question,
+                objection,
+            };
+            self.core.step(answer, &mut self.core_effects);
+        }
+    }
+
+    /// Answers SERIALIZABLE readers, and tells the next ones what they need not look at.
+    fn serve_readers(&mut self, out: &mut Vec<Effect>) {
+        if self.core.state() != GroupState::Online {
+            return;
+        }
+        let stamps = self.locks.server().stamps();
+        self.late_writers.settle(self.core.committed(), stamps);
+        let last_gid = self.core.digest().0;
+        if !stamps.are_all_named_after(last_gid) && self.core.has_only_current_writers() {
+            stamps.name_all_after(last_gid);
+        }
+        let verdict = |((worker, ticket), outcome)| Effect::Verdict {
+            worker,
+            ticket,
+            outcome,
+        };
+        out.extend(self.late_writers.answers().into_iter().map(verdict));
     }
 
     fn command(&mut self, command: GcsCommand, gcs: &mut impl Gcs, out: &mut Vec<Effect>) {
@@ -367,6 +404,7 @@ impl<S: Server> Replica<S> {
             }
         }
         self.lock_outputs = outputs;
+        self.serve_readers(out);
         let (server, others) = (self.locks.server(), self.supervisor.peers().map(|m| m.id));
         (self.cancels).drain(
             server.cancels(),

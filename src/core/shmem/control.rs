@@ -164,6 +164,9 @@ pub struct CommitOrder {
     pub logged: Turn,
     /// Commit order of visibility. The last GID that passed is the member's `last_committed_gid`.
     pub visible: Turn,
+    /// No snapshot shows a higher GID than this one, or than the last that has passed `visible`.
+    /// Written at that turn, before the commit becomes visible.
+    pub revealed: AtomicU64,
     /// Helpers that wait for a GID to become visible.
     pub dependents: Dependents,
     /// Sessions that wait for a GID to become visible.
@@ -181,6 +184,11 @@ impl CommitOrder {
     /// The highest visible GID. All lower ones are visible too.
     pub fn shown(&self) -> Gid {
         self.visible.passed()
+    }
+
+    /// The highest GID that a snapshot from before this call can show.
+    pub fn shown_at_most(&self) -> Gid {
+        Gid(self.revealed.load(Ordering::SeqCst)).max(self.shown())
     }
 }
 

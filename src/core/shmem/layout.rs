@@ -7,10 +7,12 @@ use super::imsg::queue::Ring;
 use super::members::Text;
 use super::ranges::RangeReply;
 use super::slot_no::SlotNo;
+use super::stamps::{self, KeyCell, RelationCell, Stamps};
 use super::sync::{AtomicU32, AtomicU64};
 use super::watchers::Watched;
 use crate::limits::{
-    HELPER_SMALL_MAX, LOCK_BYTES_PER_STOCK, POOL_BLOCK_BYTES, SEQUENCE_STOCKS_MIN,
+    HELPER_SMALL_MAX, LOCK_BYTES_PER_STOCK, POOL_BLOCK_BYTES, SEQUENCE_STOCKS_MIN, STAMP_KEY_CELLS,
+    STAMP_RELATION_CELLS,
 };
 use crate::locks::lock_state::BackendLockState;
 use crate::locks::stock::{StockCell, StockHead, Stocks};
@@ -104,6 +106,11 @@ pub struct ProcSlot {
     /// Ticket of the last transaction whose fragments the group has dropped for lack of room.
     /// Written by the coordinator.
     pub no_room_ticket: AtomicU64,
+    /// Ticket of the last transaction that was a late writer. Written by the coordinator.
+    pub late_ticket: AtomicU64,
+    /// For parallel workers: the `SnapshotBounds` of a transaction that stamps what it reads. The
+    /// second is one more than `high`, and 0 for any other transaction. Written by the process.
+    pub snapshot_bounds: [AtomicU64; 3],
     /// Number of the database of the fragments that the process sends.
     pub database: AtomicU32,
     /// For a background worker that runs on one member only, and for a process that it has started:
@@ -250,6 +257,12 @@ impl Shape {
         ]
         .map(|size| place(size, 8));
         let answers = place(size_of::<Answers>(), align_of::<Answers>());
+        let stamps = [
+            size_of::<stamps::Head>(),
+            size_of::<RelationCell>() * STAMP_RELATION_CELLS,
+            size_of::<KeyCell>() * STAMP_KEY_CELLS,
+        ]
+        .map(|size| place(size, 8));
         let data = place(POOL_BLOCK_BYTES * self.blocks as usize, 4096);
         Offsets {
             control,
@@ -259,6 +272,7 @@ impl Shape {
             meta,
             locks,
             answers,
+            stamps,
             data,
             end: at,
         }
@@ -286,6 +300,8 @@ struct Offsets {
     /// The five parts of a [`Table`], and the three of its stocks.
     locks: [usize; 8],
     answers: usize,
+    /// The three parts of [`Stamps`].
+    stamps: [usize; 3],
     data: usize,
     end: usize,
 }
@@ -373,6 +389,21 @@ impl Shared {
     pub fn answers(self) -> &'static Answers {
         // SAFETY: it has only atomics, for which 0 is a value; shared access only.
         unsafe { &*self.base.add(self.offsets.answers).cast() }
+    }
+
+    /// What SERIALIZABLE transactions have read, and late writers have written.
+    #[must_use]
+    pub fn stamps(self) -> Stamps<'static> {
+        use std::slice::from_raw_parts as slice;
+        // SAFETY: as in `answers`.
+        unsafe {
+            let [head, relations, keys] = self.offsets.stamps.map(|at| self.base.add(at));
+            Stamps {
+                head: &*head.cast(),
+                relations: slice(relations.cast(), STAMP_RELATION_CELLS),
+                keys: slice(keys.cast(), STAMP_KEY_CELLS),
+            }
+        }
     }
 
     /// The slots of all processes.

@@ -30,6 +30,7 @@ pub mod row_check;
 pub mod row_hashes;
 pub mod search_hints;
 pub mod slot_no;
+pub mod stamps;
 pub mod swap;
 mod sync;
 pub mod table_changes;

@@ -20,18 +20,17 @@ const MEMORY: u32 = 1024;
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct SearchHints {
-    prefixes: Array<AtomicU64, PLACES>,
-    ranges: Array<AtomicU64, PLACES>,
+    /// In the order of [`DETAILS`].
+    places: [Array<AtomicU64, PLACES>; DETAILS.len()],
 }
+
+const DETAILS: [Detail; 3] = [Detail::All, Detail::Ranges, Detail::Prefixes];
 
 impl SearchHints {
     /// Records that a relation was searched. `now` is a recent GID.
     pub fn want(&self, relation: u32, detail: Detail, now: Gid) {
         let word = u64::from(relation) << 32 | u64::from(epoch(now));
-        for (least, places) in [
-            (Detail::Prefixes, &self.prefixes),
-            (Detail::Ranges, &self.ranges),
-        ] {
+        for (least, places) in DETAILS.into_iter().zip(&self.places) {
             let place = &places[place(relation)];
             // Most searches are recorded already, so this saves a store.
             if detail >= least && place.load(Ordering::Relaxed) != word {
@@ -46,13 +45,9 @@ impl SearchHints {
             let word = places[place(relation)].load(Ordering::Relaxed);
             word >> 32 == u64::from(relation) && epoch(now).wrapping_sub(word as u32) <= MEMORY
         };
-        if is_in(&self.ranges) {
-            Detail::Ranges
-        } else if is_in(&self.prefixes) {
-            Detail::Prefixes
-        } else {
-            Detail::Some
-        }
+        let mut all = DETAILS.into_iter().zip(&self.places);
+        let found = all.find(|(_, places)| is_in(places));
+        found.map_or(Detail::Some, |(detail, _)| detail)
     }
 }
 

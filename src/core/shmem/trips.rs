@@ -16,16 +16,19 @@ pub enum Purpose {
     Release,
     /// A commit.
     Commit,
+    /// The commit of a late writer: its changeset, the answers, and its changeset again.
+    LateCommit,
 }
 
 impl Purpose {
     /// All purposes, by number.
-    pub const ALL: [Purpose; 5] = [
+    pub const ALL: [Purpose; 6] = [
         Purpose::Rows,
         Purpose::Objects,
         Purpose::Values,
         Purpose::Release,
         Purpose::Commit,
+        Purpose::LateCommit,
     ];
 
     /// The name in the view.
@@ -37,6 +40,7 @@ impl Purpose {
             Purpose::Values => "sequences",
             Purpose::Release => "release",
             Purpose::Commit => "commit",
+            Purpose::LateCommit => "late commit",
         }
     }
 }

@@ -27,10 +27,14 @@ pub enum What {
     Unique(u64),
     /// Entries of a relation's indexes for which a writer does not name ranges.
     Unranged,
+    /// Entries of a relation's indexes for which a writer does not name paths or GIN entries.
+    Unnamed,
+    /// An entry of a GIN index. The digest is that of the definition of its column.
+    Inverted(u64),
     /// Entries of an index that have these values in its leading columns. The digest is that of the
     /// index's definition.
     Prefix(u64),
-    /// Like [`What::Prefix`], with a bucket of values of the next column.
+    /// Like [`What::Prefix`], with a bucket or a prefix of values of the next column.
     Bucket(u64),
     /// All equal rows of a table without a replica identity.
     Image,
@@ -63,6 +67,8 @@ impl KeyHash {
             What::Object => (10, 0),
             What::Definition => (11, 0),
             What::Intent => (12, 0),
+            What::Unnamed => (13, 0),
+            What::Inverted(digest) => (14, digest),
         };
         KeyHash(kind).add(relation as u64).add(digest)
     }
@@ -159,6 +165,8 @@ mod tests {
                 What::Object,
                 What::Definition,
                 What::Intent,
+                What::Unnamed,
+                What::Inverted(0),
             ];
             for what in kinds {
                 for a in 0..20 {

@@ -2,6 +2,7 @@
 
 use super::hash::{KeyHash, What};
 use super::varint::{self, VARINT_BYTES_MAX};
+use crate::codec::Codec;
 use crate::ids::Gid;
 
 /// PostgreSQL's modes of tuple locks (`LockTupleMode`, nodes/lockoptions.h), weakest first.
@@ -31,6 +32,16 @@ impl LockMode {
             (NoKeyUpdate, NoKeyUpdate) | (NoKeyUpdate, Share) | (Share, NoKeyUpdate) => true,
             (Share, Share) | (KeyShare, _) | (_, KeyShare) => false,
         }
+    }
+}
+
+impl Codec for LockMode {
+    fn put(&self, out: &mut impl bytes::BufMut) {
+        out.put_u8(*self as u8);
+    }
+
+    fn get(bytes: &mut &[u8]) -> Option<Self> {
+        LockMode::ALL.get(usize::from(u8::get(bytes)?)).copied()
     }
 }
 

@@ -32,6 +32,9 @@ pub enum Image {
 pub struct Bucket(pub u32, pub i64);
 
 impl Bucket {
+    /// That of null, which a scan without bounds can find.
+    pub const NULL: Bucket = Bucket(u32::MAX, 0);
+
     /// The bucket's key for entries with the values in `prefix` in the previous columns.
     #[must_use]
     pub const fn key(self, prefix: KeyHash) -> u64 {
@@ -59,6 +62,15 @@ impl Image {
             Image::Signed(4) => datum as i32 as i64,
             Image::Signed(_) => datum as i64,
             Image::Unsigned => datum as u32 as i64,
+        }
+    }
+
+    /// Its lowest and its highest value.
+    #[must_use]
+    pub const fn bounds(self) -> (i64, i64) {
+        match self {
+            Image::Signed(bytes) => (i64::MIN >> (64 - 8 * bytes), i64::MAX >> (64 - 8 * bytes)),
+            Image::Unsigned => (0, u32::MAX as i64),
         }
     }
 
@@ -152,6 +164,7 @@ mod tests {
     fn a_bound_covers_what_is_on_one_side_of_it_and_a_few_more() {
         for image in IMAGES {
             let (min, max) = bounds(image);
+            assert_eq!(image.bounds(), (min, max));
             let cover = image.cover(1000, max, 256);
             assert!(meets(image, &cover, 1000) && meets(image, &cover, max));
             assert!(!meets(image, &cover, 900) && !meets(image, &cover, min));

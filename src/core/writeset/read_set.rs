@@ -12,7 +12,7 @@ use super::range::SEARCH;
 use crate::bounds;
 use crate::ids::Gid;
 use crate::limits::{CHANGESET_BYTES_MAX, KEYS_EXACT_MAX, READ_KEYS_MAX};
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 
 const _: () = assert!(READ_KEYS_MAX * KEY_BYTES_MAX < CHANGESET_BYTES_MAX / 16);
 const _: () = assert!(KEYS_EXACT_MAX * KEY_BYTES_MAX < CHANGESET_BYTES_MAX / 16);
@@ -25,8 +25,10 @@ pub enum Detail {
     Some,
     /// The values of their leading columns.
     Prefixes,
-    /// Also the range of the next column.
+    /// Also the range of the next column, if that is sorted like integers.
     Ranges,
+    /// Also its path, if it is sorted like bytes, and the entries of GIN indexes.
+    All,
 }
 
 /// The read set: the keys of each relation that was read.
@@ -36,6 +38,8 @@ pub struct ReadSet {
     relations: BTreeMap<u32, Reads>,
     /// Number of keys, without relations that were read completely.
     count: usize,
+    /// The keys that were added since [`ReadSet::clear_news`], if anybody wants to know.
+    news: Option<Vec<Key>>,
 }
 
 /// The read set of one relation.
@@ -50,6 +54,34 @@ struct Reads {
     keys: BTreeMap<u64, LockMode>,
 }
 
+impl Reads {
+    /// The keys of the relation itself.
+    fn own_keys(&self, relation: u32, lock_gid: Gid) -> impl Iterator<Item = Key> + use<> {
+        // UPDATE conflicts with every write of the relation. KEY SHARE conflicts only with writes
+        // that name no rows.
+        let (mode, lacking) = match self.detail {
+            _ if self.whole => (LockMode::Update, &[][..]),
+            Detail::Some => (LockMode::KeyShare, &[][..]),
+            Detail::Prefixes => (SEARCH, &[][..]),
+            Detail::Ranges => (SEARCH, &[What::Unranged][..]),
+            Detail::All => (SEARCH, &[What::Unranged, What::Unnamed][..]),
+        };
+        let lacking = (lacking.iter()).map(move |what| KeyHash::new(relation, *what).finish());
+        let hashes = std::iter::once(self.own).chain(lacking);
+        hashes.map(move |hash| read(relation, (hash, mode), lock_gid, KEY_RELATION))
+    }
+}
+
+fn read(relation: u32, (hash, mode): (u64, LockMode), lock_gid: Gid, flags: u8) -> Key {
+    Key {
+        hash,
+        lock_gid,
+        relation,
+        mode,
+        flags: KEY_READ | flags,
+    }
+}
+
 impl ReadSet {
     /// An empty read set. `lock_gid` is a GID that the transaction's snapshot shows.
     #[must_use]
@@ -58,7 +90,19 @@ impl ReadSet {
             snapshot_gid,
             relations: BTreeMap::new(),
             count: 0,
+            news: None,
         }
+    }
+
+    /// The keys that were added since [`ReadSet::clear_news`].
+    #[must_use]
+    pub fn news(&self) -> &[Key] {
+        self.news.as_deref().unwrap_or_default()
+    }
+
+    /// Begins to collect [`ReadSet::news`], or begins again.
+    pub fn clear_news(&mut self) {
+        self.news.get_or_insert_default().clear();
     }
 
     /// Whether the whole relation was read, so that no more keys are needed.
@@ -79,8 +123,7 @@ impl ReadSet {
 
     /// Adds a search of the whole relation. `own` is the hash of its key.
     pub fn whole(&mut self, relation: u32, own: u64) {
-        let reads = self.of(relation, own);
-        reads.whole = true;
+        let reads = self.widen(relation, own, true, Detail::Some);
         let gone = std::mem::take(&mut reads.keys).len();
         self.count -= gone;
     }
@@ -88,68 +131,53 @@ impl ReadSet {
     /// Adds a search for a key. It conflicts with all writes of the key whose mode conflicts with
     /// `mode`.
     pub fn key(&mut self, relation: u32, own: u64, hash: u64, mode: LockMode) {
-        let reads = self.of(relation, own);
-        if reads.whole {
+        let reads = self.widen(relation, own, false, Detail::Some);
+        if reads.whole || reads.keys.get(&hash).is_some_and(|known| *known >= mode) {
             return;
         }
-        match reads.keys.get_mut(&hash) {
-            Some(known) => *known = mode.max(*known),
-            None => {
-                reads.keys.insert(hash, mode);
-                self.count += 1;
-                if bounds::READ_KEYS_MAX.is_exceeded_by(self.count) {
-                    self.coarsen();
-                }
-            }
+        let is_new = reads.keys.insert(hash, mode).is_none();
+        self.count += usize::from(is_new);
+        if let Some(news) = &mut self.news {
+            news.push(read(relation, (hash, mode), self.snapshot_gid, 0));
+        }
+        if is_new && bounds::READ_KEYS_MAX.is_exceeded_by(self.count) {
+            self.coarsen();
         }
     }
 
     /// Adds a search for index entries; its keys follow. Writers don't conflict with the search if
     /// they name their entries with this precision and have none of its keys.
     pub fn entries(&mut self, relation: u32, own: u64, detail: Detail) {
-        let reads = self.of(relation, own);
-        reads.detail = detail.max(reads.detail);
+        self.widen(relation, own, false, detail);
     }
 
     /// The keys for the writeset.
     pub fn keys(&self) -> impl Iterator<Item = Key> {
         let lock_gid = self.snapshot_gid;
         self.relations.iter().flat_map(move |(&relation, reads)| {
-            let key = move |hash, mode, flags| Key {
-                hash,
-                lock_gid,
-                relation,
-                mode,
-                flags: KEY_READ | flags,
-            };
-            // UPDATE conflicts with every write of the relation. KEY SHARE conflicts only with
-            // writes that name no rows.
-            let mode = match reads.detail {
-                _ if reads.whole => LockMode::Update,
-                Detail::Some => LockMode::KeyShare,
-                Detail::Prefixes | Detail::Ranges => SEARCH,
-            };
-            let own = key(reads.own, mode, KEY_RELATION);
-            let ranges = (!reads.whole && reads.detail == Detail::Ranges).then(|| {
-                key(
-                    KeyHash::new(relation, What::Unranged).finish(),
-                    SEARCH,
-                    KEY_RELATION,
-                )
-            });
             let keys = reads.keys.iter();
-            (std::iter::once(own).chain(ranges))
-                .chain(keys.map(move |(hash, mode)| key(*hash, *mode, 0)))
+            let keys = keys.map(move |(hash, mode)| read(relation, (*hash, *mode), lock_gid, 0));
+            reads.own_keys(relation, lock_gid).chain(keys)
         })
     }
 
-    fn of(&mut self, relation: u32, own: u64) -> &mut Reads {
-        self.relations.entry(relation).or_insert(Reads {
+    /// The reads of a relation, whose own keys then say at least this much.
+    fn widen(&mut self, relation: u32, own: u64, whole: bool, detail: Detail) -> &mut Reads {
+        let entry = self.relations.entry(relation);
+        let is_new = matches!(entry, Entry::Vacant(_));
+        let reads = entry.or_insert(Reads {
             own,
-            whole: false,
-            detail: Detail::Some,
+            whole,
+            detail,
             keys: BTreeMap::new(),
-        })
+        });
+        if is_new || !reads.whole && (whole || detail > reads.detail) {
+            (reads.whole, reads.detail) = (whole, detail.max(reads.detail));
+            if let Some(news) = &mut self.news {
+                news.extend(reads.own_keys(relation, self.snapshot_gid));
+            }
+        }
+        reads
     }
 
     /// Replaces the keys of the relation that has most of them by one for the whole relation.
@@ -168,11 +196,11 @@ impl ReadSet {
 pub fn searched(key: &Key) -> Option<Detail> {
     const FLAGS: u8 = KEY_READ | KEY_RELATION;
     (key.flags & FLAGS == FLAGS && key.mode == SEARCH).then(|| {
-        let unranged = KeyHash::new(key.relation, What::Unranged).finish();
-        if key.hash == unranged {
-            Detail::Ranges
-        } else {
-            Detail::Prefixes
+        let is = |what| key.hash == KeyHash::new(key.relation, what).finish();
+        match (is(What::Unnamed), is(What::Unranged)) {
+            (true, _) => Detail::All,
+            (_, true) => Detail::Ranges,
+            _ => Detail::Prefixes,
         }
     })
 }
@@ -243,6 +271,28 @@ mod tests {
         set.whole(1, 1001);
         assert_eq!(keys(&set), [(1, 1001, Update)]);
         assert_eq!(set.keys().filter_map(|k| searched(&k)).count(), 0);
+    }
+
+    #[test]
+    fn each_key_is_news_once() {
+        let mut set = ReadSet::new(Gid(7));
+        set.clear_news();
+        let steps: [fn(&mut ReadSet); 5] = [
+            |set| set.key(1, 1001, 5, KeyShare),
+            |set| set.key(1, 1001, 5, Share),
+            |set| set.entries(1, 1001, Detail::Prefixes),
+            |set| set.entries(1, 1001, Detail::All),
+            |set| set.whole(1, 1001),
+        ];
+        let mut told = Vec::new();
+        for step in steps {
+            step(&mut set);
+            told.extend_from_slice(set.news());
+            assert!(set.keys().all(|key| told.contains(&key)));
+            set.clear_news();
+            step(&mut set);
+            assert_eq!(set.news(), []);
+        }
     }
 
     #[test]

@@ -71,6 +71,9 @@ pub const WRITER: TableKey = (What::Relation, KeyShare, KEY_RELATION);
 pub const COMER: TableKey = (What::Relation, ENTRY, KEY_RELATION);
 /// Key of a transaction that names new index entries, but not their ranges.
 pub const UNRANGED: TableKey = (What::Unranged, ENTRY, KEY_RELATION);
+/// Key of a transaction that names new index entries, but neither their paths nor those of GIN.
+/// Releases before 0.6.0 lack it, so nobody searches in that detail beside their writers.
+pub const UNNAMED: TableKey = (What::Unnamed, ENTRY, KEY_RELATION);
 /// Key of a transaction that locks rows.
 pub const ROW_LOCKER: TableKey = (What::Locks, KeyShare, LOCK);
 /// Key of a schema change that has ACCESS SHARE. Releases before 0.5.0 have no key against it.

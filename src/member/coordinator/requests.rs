@@ -55,6 +55,7 @@ pub(super) fn serve() -> Option<SlotNo> {
                     | ToCoordinator::AwaitVisibleEverywhere { ticket, .. }
                     | ToCoordinator::AwaitFree { ticket, .. }
                     | ToCoordinator::NextHolder { ticket, .. }
+                    | ToCoordinator::CheckRead { ticket, .. }
                     | ToCoordinator::Reserve { ticket, .. },
                 ) => answer(from, ToWorker::NotPrimary { ticket }),
                 _ => {}

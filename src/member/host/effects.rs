@@ -61,6 +61,10 @@ impl PgHost {
                 let slot = self.shared.slot(SlotNo(of.worker));
                 slot.no_room_ticket.store(of.ticket, Ordering::SeqCst);
             }
+            Effect::Late((worker, ticket)) => {
+                let slot = self.shared.slot(SlotNo(worker));
+                slot.late_ticket.store(ticket, Ordering::SeqCst);
+            }
             Effect::Searched(relation, detail) => {
                 let now = shmem::order().shown();
                 shmem::sessions().search_hints.want(relation, detail, now);
@@ -111,6 +115,7 @@ impl PgHost {
                 ticket,
                 reason: refusal.to_bits(),
             },
+            Outcome::Dependent { relation } => ToWorker::Dependent { ticket, relation },
             Outcome::Fenced => ToWorker::Fenced { ticket },
             Outcome::Pass { gid, time } => {
                 return self.outbox.pass(SlotNo(worker), ticket, gid, time);

@@ -190,6 +190,9 @@ impl PgHost {
                     after,
                 },
             ),
+            ToCoordinator::CheckRead { ticket, check } => {
+                out.push_back(replica::Event::CheckRead((from.0, ticket), check));
+            }
             ToCoordinator::AwaitVisibleEverywhere { ticket, gid } => {
                 self.push_progress(out);
                 tell_core(

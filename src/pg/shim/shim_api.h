@@ -186,6 +186,14 @@ typedef struct PgrRange
 	bool		bounded;
 } PgrRange;
 
+/* The functions that make hashes of the entries of a value in a GIN index. */
+typedef struct PgrGinColumn
+{
+	Oid			extract;
+	Oid			hash;
+	Oid			collation;
+} PgrGinColumn;
+
 /* The tuple of a sequence. */
 typedef struct PgrSequence
 {
@@ -592,6 +600,17 @@ extern int	pgr_shim_index_search_values(Relation index, ScanKey keys, int nkeys,
 										 ErrorData **edata);
 extern int	pgr_shim_is_newer(Relation rel, const ItemPointerData *tid, bool *out,
 							  ErrorData **edata);
+extern int	pgr_shim_is_index_newer(Relation index, bool *out, ErrorData **edata);
+extern int	pgr_shim_index_bytes_type(Relation index, int column, Oid *out, ErrorData **edata);
+extern int	pgr_shim_sort_bytes(Oid type, Datum value, const void **bytes, Size *length,
+								ErrorData **edata);
+extern int	pgr_shim_bound_strategy(Relation index, int column, const ScanKeyData *key);
+extern int	pgr_shim_gin_column(Relation index, int column, PgrGinColumn *out, bool *is_known,
+								ErrorData **edata);
+extern int	pgr_shim_gin_value(const PgrGinColumn *column, Datum value, PgrSearched *out,
+							   ErrorData **edata);
+extern int	pgr_shim_gin_query(Relation index, const PgrGinColumn *column, const ScanKeyData *key,
+							   PgrSearched *out, bool *is_known, ErrorData **edata);
 
 /* shim_sequence.c */
 extern void pgr_shim_ranges_lock(void);

@@ -3,19 +3,29 @@
  */
 #include "shim.h"
 
+#include <math.h>
+
 #include "access/genam.h"
+#include "access/gin.h"
 #include "access/hash.h"
 #include "access/skey.h"
 #include "access/stratnum.h"
 #include "access/tableam.h"
 #include "access/transam.h"
 #include "catalog/pg_am.h"
+#include "catalog/pg_collation.h"
+#include "catalog/pg_opfamily.h"
 #include "catalog/pg_type.h"
+#include "port/pg_bswap.h"
 #include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/jsonb.h"
 #include "utils/lsyscache.h"
+#include "utils/pg_locale.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/typcache.h"
+#include "utils/uuid.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
@@ -313,4 +323,228 @@ pgr_shim_is_newer(Relation rel, const ItemPointerData *tid, bool *out,
 				  ErrorData **edata)
 {
 	GUARD(*out = is_newer(rel, *tid));
+}
+
+/*
+ * Was the index made or changed after the transaction's snapshot?  Writers in
+ * between have no keys for its entries then.
+ */
+static bool
+is_index_newer(Relation index)
+{
+	TransactionId xmin = HeapTupleHeaderGetXmin(index->rd_indextuple->t_data);
+
+	return XidInMVCCSnapshot(xmin, GetTransactionSnapshot());
+}
+
+int
+pgr_shim_is_index_newer(Relation index, bool *out, ErrorData **edata)
+{
+	GUARD(*out = is_index_newer(index));
+}
+
+/* ---------------- values that are sorted like bytes ---------------- */
+
+/*
+ * The type of a B-tree's column, if it is sorted like what sort_bytes() makes
+ * of its values.  Otherwise InvalidOid.
+ */
+static Oid
+index_bytes_type(Relation index, int column)
+{
+	Oid			family = index->rd_opfamily[column];
+	Oid			type = index->rd_opcintype[column];
+
+	if (index->rd_rel->relam != BTREE_AM_OID || family >= FirstNormalObjectId)
+		return InvalidOid;
+	if (type == UUIDOID || type == NUMERICOID)
+		return type;
+	if (type == TEXTOID &&
+		(family == TEXT_PATTERN_BTREE_FAM_OID ||
+		 (family == TEXT_BTREE_FAM_OID &&
+		  pg_newlocale_from_collation(index->rd_indcollation[column])->collate_is_c)))
+		return type;
+	return InvalidOid;
+}
+
+int
+pgr_shim_index_bytes_type(Relation index, int column, Oid *out, ErrorData **edata)
+{
+	GUARD(*out = index_bytes_type(index, column));
+}
+
+/*
+ * A number as a float with 7 bits of exponent, whose bits are sorted like the
+ * numbers.  Rounding never reverses that order.  The first byte tells powers
+ * of two apart, which keeps ranges with an open end narrow.  NaN is the highest.
+ */
+static uint64
+numeric_order(Datum value)
+{
+	float8		number = DatumGetFloat8(DirectFunctionCall1(numeric_float8_no_overflow, value));
+	uint64		sign = UINT64CONST(1) << 63;
+	uint64		least = (uint64) (1023 - 40) << 52;
+	uint64		bits;
+	uint64		size;
+
+	if (isnan(number))
+		return PG_UINT64_MAX;
+	memcpy(&bits, &number, sizeof(bits));
+	size = Min(Max(bits & ~sign, least) - least, ~sign >> 4) << 4;
+	return (bits & sign) ? ~sign - size : size | sign;
+}
+
+static void
+sort_bytes(Oid type, Datum value, const void **bytes, Size *length)
+{
+	if (type == TEXTOID)
+	{
+		text	   *flat = DatumGetTextPP(value);
+
+		*bytes = VARDATA_ANY(flat);
+		*length = VARSIZE_ANY_EXHDR(flat);
+	}
+	else if (type == UUIDOID)
+	{
+		*bytes = DatumGetUUIDP(value)->data;
+		*length = UUID_LEN;
+	}
+	else
+	{
+		uint64	   *order = palloc_object(uint64);
+
+		*order = pg_hton64(numeric_order(value));
+		*bytes = order;
+		*length = sizeof(*order);
+	}
+}
+
+int
+pgr_shim_sort_bytes(Oid type, Datum value, const void **bytes, Size *length, ErrorData **edata)
+{
+	GUARD(sort_bytes(type, value, bytes, length));
+}
+
+/*
+ * The strategy by which a scan key bounds a B-tree's column with one value of
+ * the column's own type.  InvalidStrategy if it does not.
+ */
+int
+pgr_shim_bound_strategy(Relation index, int column, const ScanKeyData *key)
+{
+	if (key->sk_attno != column + 1 ||
+		(OidIsValid(key->sk_subtype) && key->sk_subtype != index->rd_opcintype[column]) ||
+		(key->sk_flags & (SK_ISNULL | SK_ROW_HEADER | SK_ROW_MEMBER | SK_ORDER_BY |
+						  SK_SEARCHARRAY | SK_SEARCHNULL | SK_SEARCHNOTNULL)) != 0)
+		return InvalidStrategy;
+	return key->sk_strategy;
+}
+
+/* ---------------- GIN ---------------- */
+
+/*
+ * Describes a column of a GIN index.  Returns false unless it has one of
+ * PostgreSQL's own operator classes, and equal entries have equal hashes.
+ */
+static bool
+gin_column(Relation index, int column, PgrGinColumn *out)
+{
+	Oid			type = TupleDescAttr(RelationGetDescr(index), column)->atttypid;
+	Oid			indexed = index->rd_opcintype[column];
+
+	if (index->rd_rel->relam != GIN_AM_OID || index->rd_opfamily[column] >= FirstNormalObjectId ||
+		(indexed != JSONBOID && indexed != TSVECTOROID && indexed != ANYARRAYOID) ||
+		(type != INT2OID && type != INT4OID && type != INT8OID && type != UUIDOID &&
+		 type != TEXTOID && type != VARCHAROID))
+		return false;
+	out->extract = index_getprocid(index, column + 1, GIN_EXTRACTVALUE_PROC);
+	out->hash = lookup_type_cache(type, TYPECACHE_HASH_EXTENDED_PROC)->hash_extended_proc;
+	out->collation = index->rd_indcollation[column];
+	if (!OidIsValid(out->collation))
+		out->collation = C_COLLATION_OID;
+	return true;
+}
+
+int
+pgr_shim_gin_column(Relation index, int column, PgrGinColumn *out, bool *is_known,
+					ErrorData **edata)
+{
+	GUARD(*is_known = gin_column(index, column, out));
+}
+
+/* Replaces entries by their hashes. */
+static void
+hash_entries(const PgrGinColumn *column, Datum *entries, const bool *nulls, int32 n,
+			 PgrSearched *out)
+{
+	FmgrInfo	hash;
+
+	fmgr_info(column->hash, &hash);
+	out->values = palloc_array(Datum, n);
+	out->n = n;
+	for (int i = 0; i < n; i++)
+		out->values[i] = (nulls != NULL && nulls[i]) ? 0 :
+			FunctionCall2Coll(&hash, column->collation, entries[i], UInt64GetDatum(0));
+}
+
+static void
+gin_value(const PgrGinColumn *column, Datum value, PgrSearched *out)
+{
+	int32		n = 0;
+	bool	   *nulls = NULL;
+	Datum		entries = OidFunctionCall3Coll(column->extract, column->collation, value,
+											   PointerGetDatum(&n), PointerGetDatum(&nulls));
+
+	hash_entries(column, (Datum *) DatumGetPointer(entries), nulls, n, out);
+}
+
+/* The hashes of a value's entries. */
+int
+pgr_shim_gin_value(const PgrGinColumn *column, Datum value, PgrSearched *out, ErrorData **edata)
+{
+	GUARD(gin_value(column, value, out));
+}
+
+static bool
+gin_query(Relation index, const PgrGinColumn *column, const ScanKeyData *key, PgrSearched *out)
+{
+	Oid			indexed = index->rd_opcintype[key->sk_attno - 1];
+	int32		n = 0;
+	int32		mode = GIN_SEARCH_MODE_DEFAULT;
+	int32		first = 0;
+	bool	   *partial = NULL;
+	bool	   *nulls = NULL;
+	Pointer    *extra = NULL;
+	Datum	   *entries;
+
+	if (key->sk_flags != 0)
+		return false;
+	entries = (Datum *)
+		DatumGetPointer(FunctionCall7Coll(index_getprocinfo(index, key->sk_attno, GIN_EXTRACTQUERY_PROC),
+										  column->collation, key->sk_argument, PointerGetDatum(&n),
+										  UInt16GetDatum(key->sk_strategy), PointerGetDatum(&partial),
+										  PointerGetDatum(&extra), PointerGetDatum(&nulls),
+										  PointerGetDatum(&mode)));
+	/* In the default mode, "only items that match at least one of the returned keys" are found. */
+	if (mode != GIN_SEARCH_MODE_DEFAULT || entries == NULL || n <= 0)
+		return false;
+	for (int i = 0; partial != NULL && i < n; i++)
+		if (partial[i])
+			return false;
+	/* A document that contains another has all its entries.  Keys come first, and are common. */
+	if (indexed == JSONBOID && key->sk_strategy == JsonbContainsStrategyNumber)
+		first = n - 1;
+	hash_entries(column, entries + first, nulls ? nulls + first : NULL, n - first, out);
+	return true;
+}
+
+/*
+ * The hashes of entries of which each row that a scan key finds has one.
+ * *is_known is false if there are no such entries.
+ */
+int
+pgr_shim_gin_query(Relation index, const PgrGinColumn *column, const ScanKeyData *key,
+				   PgrSearched *out, bool *is_known, ErrorData **edata)
+{
+	GUARD(*is_known = gin_query(index, column, key, out));
 }

@@ -20,6 +20,7 @@ mod group_xids;
 mod guesses;
 mod hidden_guesses;
 mod invalidations;
+mod late_writers;
 mod launchers;
 mod loans;
 mod logins;

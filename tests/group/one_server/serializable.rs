@@ -1,15 +1,49 @@
-//! SERIALIZABLE transactions fail only for each other, and not for ever.
+//! SERIALIZABLE transactions fail only for each other. With the defaults of release 0.5.0, every late
+//! writer fails, but not for ever.
 
-use super::{TABLE, Waiting, code, fails, number, run, session, three, whole};
+use super::{TABLE, Waiting, code, fails, number, run, session, whole};
 use pgr_core::limits::LOSSES_BEFORE_LOCKS;
 use postgres::Client;
 use postgres::fallible_iterator::FallibleIterator;
-use support::{TIMEOUT, TestGroup, group_with_local_locks};
+use support::{TIMEOUT, TestGroup, group_with, group_with_local_locks, local_locks};
 
 const LOG: &str = "CREATE TABLE log (v int8)";
 const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
 const COPY: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO log SELECT sum(v) FROM t";
 const CHANGE: &str = "UPDATE t SET v = v + 1 WHERE id = 1";
+
+/// A group as it is after an upgrade from release 0.5.0.
+fn with_earlier_defaults(name: &str, init: &str) -> TestGroup {
+    let mut options = local_locks(3);
+    options.configuration += "max_prepared_transactions = 2\n";
+    let group = group_with(
+        name,
+        options,
+        &format!("CREATE EXTENSION injection_points; {init}"),
+    );
+    let mut client = session(&group, 1, "SELECT injection_points_set_local()");
+    run(
+        &mut client,
+        "SELECT injection_points_attach('replication-earlier-defaults', 'notice')",
+    );
+    run(&mut client, "ALTER SYSTEM UPDATE REPLICATION");
+    let is_on = "SELECT (current_setting('replication_locks') = 'group')::int4::int8";
+    (group.servers.iter()).for_each(|server| group.await_value(server, is_on, 1));
+    group
+}
+
+#[test]
+fn an_upgraded_group_lets_late_writers_pass_after_one_statement() {
+    let group = with_earlier_defaults("late-upgraded", &format!("{TABLE} {LOG}"));
+    let change = format!("{BEGIN}; {CHANGE}; COMMIT");
+    let mut older = session(&group, 1, COPY);
+    group.execute(2, &change);
+    group.execute(2, "ALTER SYSTEM UPDATE REPLICATION");
+    fails(&mut older, "COMMIT", "40001");
+    run(&mut older, COPY);
+    group.execute(2, &change);
+    run(&mut older, "COMMIT");
+}
 
 #[test]
 fn only_serializable_writers_outdate_what_was_read() {
@@ -34,6 +68,7 @@ fn only_serializable_writers_outdate_what_was_read() {
         {
             let mut reader = session(&group, 1, &format!("{COPY}{search}"));
             meanwhile.iter().for_each(|sql| group.execute(member, sql));
+            group.execute(3, &format!("{BEGIN}; SELECT FROM log; COMMIT"));
             let outcome = reader.batch_execute("COMMIT");
             assert_eq!(code(&outcome), wanted, "{meanwhile:?}{search}");
         }
@@ -58,7 +93,7 @@ fn a_group_without_the_new_defaults_keeps_its_stricter_rule() {
 
 #[test]
 fn writers_wait_for_a_reader_that_keeps_losing() {
-    let group = three("outdated-reader", &format!("{TABLE} {LOG}"));
+    let group = with_earlier_defaults("outdated-reader", &format!("{TABLE} {LOG}"));
     let change = format!("{BEGIN}; {CHANGE}; COMMIT");
     let mut reader = group.client(1);
     for (member, pings) in [(1, 0), (2, 0), (3, 1)] {
@@ -90,7 +125,7 @@ fn writers_wait_for_a_reader_that_keeps_losing() {
 #[test]
 fn a_role_that_may_only_read_a_table_keeps_no_writer_out() {
     let rights = "CREATE ROLE reader; GRANT SELECT ON t TO reader; GRANT INSERT ON log TO reader";
-    let group = three("outdated-rights", &format!("{TABLE} {LOG}; {rights}"));
+    let group = with_earlier_defaults("outdated-rights", &format!("{TABLE} {LOG}; {rights}"));
     let change = format!("{BEGIN}; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; {CHANGE}; COMMIT");
     let mut reader = session(&group, 1, "SET ROLE reader");
     for _ in 0..=LOSSES_BEFORE_LOCKS {
@@ -102,7 +137,7 @@ fn a_role_that_may_only_read_a_table_keeps_no_writer_out() {
 
 #[test]
 fn a_holder_that_is_idle_or_waits_gives_up_the_locks_that_it_has_not_asked_for() {
-    let group = three("outdated-idle", &format!("{TABLE} {LOG}"));
+    let group = with_earlier_defaults("outdated-idle", &format!("{TABLE} {LOG}"));
     let change = format!("{BEGIN}; {CHANGE}; COMMIT");
     // It is idle, or waits for a session of its own member, or for one of another.
     for rival in [None, Some(1), Some(3)] {
@@ -137,7 +172,7 @@ fn loser(group: &TestGroup) -> Client {
 
 #[test]
 fn a_session_does_not_wait_for_ever_for_a_lock_that_it_has_not_asked_for() {
-    let group = three("outdated-awaited", &format!("{TABLE} {LOG}"));
+    let group = with_earlier_defaults("outdated-awaited", &format!("{TABLE} {LOG}"));
     for (member, lock_timeout) in [(1, 0), (3, 0), (1, 10), (3, 10)] {
         let mut reader = loser(&group);
         let mut writer = session(&group, member, &format!("BEGIN; {CHANGE}"));
@@ -152,7 +187,7 @@ fn a_session_does_not_wait_for_ever_for_a_lock_that_it_has_not_asked_for() {
 
 #[test]
 fn notifications_and_the_exit_of_a_session_lock_no_table() {
-    let group = three("outdated-internal", &format!("{TABLE} {LOG}"));
+    let group = with_earlier_defaults("outdated-internal", &format!("{TABLE} {LOG}"));
     for member in [1, 3] {
         let mut reader = loser(&group);
         run(
@@ -175,9 +210,7 @@ fn notifications_and_the_exit_of_a_session_lock_no_table() {
 
 #[test]
 fn a_prepared_transaction_keeps_no_lock_that_it_has_not_asked_for() {
-    let mut options = support::options(3);
-    options.configuration += "max_prepared_transactions = 2\n";
-    let group = support::group_with("outdated-prepared", options, &format!("{TABLE} {LOG}"));
+    let group = with_earlier_defaults("outdated-prepared", &format!("{TABLE} {LOG}"));
     let mut reader = loser(&group);
     run(&mut reader, COPY);
     let write = "BEGIN; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; COMMIT";

@@ -51,148 +51,153 @@ step gone { UPDATE visit SET who = NULL WHERE id = 2; INSERT INTO visit VALUES (
 step mark { UPDATE visit SET mark = '11' WHERE id = 100; }
 step other { UPDATE visit SET state = 2, mark = '11' WHERE id = 100; }
 step part { INSERT INTO visit VALUES (21, NULL), (30, 'y'); }
+# The second conflict, without which s1 would commit whatever it has read.
+step look { SELECT FROM item; }
 
 # Equality with a part of an index.
-permutation who ia w1 c1
+permutation who ia look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation who cp w1 c1
+permutation who cp look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation who far w1 c1
+permutation who far look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation who come w1 c1
+permutation who come look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation who va w1 c1
+permutation who va look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation who go w1 c1
+permutation who go look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation who da w1 c1
+permutation who da look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation who again w1 c1
+permutation who again look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation who ib iz low vb db back gone w1 c1
+permutation who ib iz low vb db back gone look w1 c1
 expect s1=ok who=1 final=0
 
-permutation bitmap who ia w1 c1
+permutation bitmap who ia look w1 c1
 expect s1=40001 who=1 final=1
 
-permutation bitmap who ib vb db w1 c1
+permutation bitmap who ib vb db look w1 c1
 expect s1=ok who=1 final=0
 
-permutation in iz w1 c1
+permutation in iz look w1 c1
 expect s1=40001 in=1 final=1
 
-permutation in ib vb w1 c1
+permutation in ib vb look w1 c1
 expect s1=ok in=1 final=0
 
-permutation join ia w1 c1
+permutation join ia look w1 c1
 expect s1=40001 join=1 final=1
 
-permutation join ib iz w1 c1
+permutation join ib iz look w1 c1
 expect s1=ok join=1 final=0
 
-permutation nobody iz w1 c1
+permutation nobody iz look w1 c1
 expect s1=40001 final=1
 
-permutation nobody ia w1 c1
+permutation nobody ia look w1 c1
 expect s1=ok final=0
 
-permutation most far w1 c1
+permutation most far look w1 c1
 expect s1=40001 most=1500 final=1
 
-permutation most ib w1 c1
+permutation most ib look w1 c1
 expect s1=ok most=1500 final=0
 
-permutation hashed seven w1 c1
+permutation hashed seven look w1 c1
 expect s1=40001 hashed=1 final=1
 
-permutation hashed vb ia w1 c1
+permutation hashed vb ia look w1 c1
 expect s1=ok hashed=1 final=0
 
-permutation ten gone w1 c1
+permutation ten gone look w1 c1
 expect s1=40001 ten=1 final=1
 
-permutation ten part va w1 c1
+permutation ten part va look w1 c1
 expect s1=ok ten=1 final=0
 
 # The scan did not fetch the row, for the index says that it is not of those.
-permutation marked mark w1 c1
+permutation marked mark look w1 c1
 expect s1=40001 marked=0 final=1
 
-permutation marked other ia w1 c1
+permutation marked other ia look w1 c1
 expect s1=ok marked=0 final=0
 
 # Ranges.
-permutation between ia w1 c1
+permutation between ia look w1 c1
 expect s1=40001 between=2 final=1
 
-permutation between cp w1 c1
+permutation between cp look w1 c1
 expect s1=40001 between=2 final=1
 
-permutation between come w1 c1
+permutation between come look w1 c1
 expect s1=40001 between=2 final=1
 
-permutation between go w1 c1
+permutation between go look w1 c1
 expect s1=40001 between=2 final=1
 
-permutation between va w1 c1
+permutation between va look w1 c1
 expect s1=40001 between=2 final=1
 
-permutation between da w1 c1
+permutation between da look w1 c1
 expect s1=40001 between=2 final=1
 
-permutation between far low iz vb db back w1 c1
+permutation between far low iz vb db back look w1 c1
 expect s1=ok between=2 final=0
 
-permutation bitmap between ia w1 c1
+permutation bitmap between ia look w1 c1
 expect s1=40001 between=2 final=1
 
-permutation bitmap between far low w1 c1
+permutation bitmap between far low look w1 c1
 expect s1=ok between=2 final=0
 
-permutation small ib w1 c1
+permutation small ib look w1 c1
 expect s1=40001 small=2 final=1
 
-permutation small far low w1 c1
+permutation small far low look w1 c1
 expect s1=ok small=2 final=0
 
-permutation above far w1 c1
+permutation above far look w1 c1
 expect s1=40001 above=1 final=1
 
-permutation above ia iz va w1 c1
+permutation above ia iz va look w1 c1
 expect s1=ok above=1 final=0
 
-permutation both ia w1 c1
+permutation both ia look w1 c1
 expect s1=40001 both=1 final=1
 
-permutation both ib far w1 c1
+permutation both ib far look w1 c1
 expect s1=ok both=1 final=0
 
-permutation few ia w1 c1
+permutation few ia look w1 c1
 expect s1=40001 few=3 final=1
 
-permutation few far w1 c1
+permutation few far look w1 c1
 expect s1=ok few=3 final=0
 
-permutation many ia w1 c1
+permutation many ia look w1 c1
 expect s1=40001 many=4 final=1
 
-permutation many far low w1 c1
+permutation many far low look w1 c1
 expect s1=ok many=4 final=0
 
-# That it stopped early does not count.
-permutation first low w1 c1
+# One that has stopped early has read only up to its last row.
+permutation first iz look w1 c1
 expect s1=40001 first=2 final=1
 
-permutation first far w1 c1
+permutation first low look w1 c1
 expect s1=ok first=2 final=0
 
-permutation never ia far va w1 c1
+permutation first far look w1 c1
+expect s1=ok first=2 final=0
+
+permutation never ia far va look w1 c1
 expect s1=ok never=0 final=0

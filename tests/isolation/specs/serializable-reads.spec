@@ -34,65 +34,67 @@ step e2 { DELETE FROM person; }
 step p2 { INSERT INTO parent VALUES (7, 7); }
 step q2 { UPDATE parent SET v = v + 1; }
 step s2u { UPDATE part SET v = 9 WHERE region = 's'; }
+# The second conflict, without which s1 would commit whatever it has read.
+step look { SELECT FROM item WHERE id = 2; }
 
-permutation big u2 w1 c1
+permutation big u2 look w1 c1
 expect s1=40001 big=1 final="1:9 2:1|0|0"
 
-permutation big i2 w1 c1
+permutation big i2 look w1 c1
 expect s1=ok final="1:1 2:0 7:7|0|0"
 
-permutation list i2 w1 c1
+permutation list i2 look w1 c1
 expect s1=40001 list=1 final="1:1 2:1 7:7|0|0"
 
-permutation list j2 w1 c1
+permutation list j2 look w1 c1
 expect s1=ok list=1 final="1:1 2:0 8:8|0|0"
 
 # A comparison with null finds nothing, whatever there is.
-permutation null i2 u2 w1 c1
+permutation null i2 u2 look w1 c1
 expect s1=ok null=0 final="1:9 2:0 7:7|0|0"
 
 # A nested loop looks for the row that the other table names.
-permutation loop u2 w1 c1
+permutation loop u2 look w1 c1
 expect s1=40001 loop=1 final="1:9 2:1|0|0"
 
-permutation none i2 w1 c1
+permutation none i2 look w1 c1
 expect s1=40001 final="1:1 2:1 7:7|0|0"
 
-permutation none j2 w1 c1
+permutation none j2 look w1 c1
 expect s1=ok final="1:1 2:0 8:8|0|0"
 
 # That a row is there is all that ON CONFLICT DO NOTHING, or a duplicate key, has read.
-permutation skip d2 w1 c1
+permutation skip d2 look w1 c1
 expect s1=40001 final="2:1|0|0"
 
-permutation skip u2 w1 c1
+permutation skip u2 look w1 c1
 expect s1=ok final="1:9 2:0|0|0"
 
-permutation skop e2 w1 c1
+permutation skop e2 look w1 c1
 expect s1=40001 final="1:1 2:1|0|0"
 
-permutation twice back d2 w1 c1
+permutation twice back d2 look w1 c1
 expect twice=23505 c1=40001 final="2:1|0|0"
 
-permutation twice back u2 w1 c1
+permutation twice back u2 look w1 c1
 expect twice=23505 c1=ok final="1:9 2:0|0|0"
 
 # One partition or all of them.
-permutation north s2u w1 c1
+permutation north s2u look w1 c1
 expect s1=ok north=0 final="1:1 2:0|0|9"
 
-permutation whole s2u w1 c1
+permutation whole s2u look w1 c1
 expect s1=40001 whole=2 final="1:1 2:1|0|9"
 
 # That there is no parent was read, if the error does not end it all.
-permutation orphan back p2 w1 c1
+permutation orphan back p2 look w1 c1
 expect orphan=23503 c1=40001 final="1:1 2:1|0|0"
 
-permutation orphan back u2 w1 c1
+permutation orphan back u2 look w1 c1
 expect orphan=23503 c1=ok final="1:9 2:0|0|0"
 
-permutation orphan back q2 w1 c1
+permutation orphan back q2 look w1 c1
 expect orphan=23503 c1=40001 final="1:1 2:1|0|0"
 
-permutation held i2 w1 c1
+permutation held i2 look w1 c1
 expect s1=ok final="1:1 2:0 7:7|0|0"

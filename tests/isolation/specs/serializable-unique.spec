@@ -38,46 +38,48 @@ step next { INSERT INTO alike (id, co, t) VALUES (250, 'z', 'z'); }
 step swap { BEGIN; UPDATE place SET n = 2 WHERE id = 1; UPDATE place SET n = 1 WHERE id = 2; COMMIT; }
 step three { INSERT INTO place VALUES (3, 3); }
 step none { INSERT INTO lone VALUES (2, NULL); }
+# The second conflict, without which s1 would commit whatever it has read.
+step look { SELECT FROM item; }
 
 # The row that was found, changed or gone; not others.
-permutation mail pv w1 c1
+permutation mail pv look w1 c1
 expect s1=40001 mail=0 final=1
 
-permutation mail pe w1 c1
+permutation mail pe look w1 c1
 expect s1=40001 mail=0 final=1
 
-permutation mail pd w1 c1
+permutation mail pd look w1 c1
 expect s1=40001 mail=0 final=1
 
-permutation mail pb pi w1 c1
+permutation mail pb pi look w1 c1
 expect s1=ok mail=0 final=0
 
-permutation bitmap mail pv w1 c1
+permutation bitmap mail pv look w1 c1
 expect s1=40001 mail=0 final=1
 
-permutation bitmap mail pb pi w1 c1
+permutation bitmap mail pb pi look w1 c1
 expect s1=ok mail=0 final=0
 
 # What was not found, inserted or come by a change.
-permutation nomail pi w1 c1
+permutation nomail pi look w1 c1
 expect s1=40001 nomail=0 final=1
 
-permutation nomail pz w1 c1
+permutation nomail pz look w1 c1
 expect s1=40001 nomail=0 final=1
 
-permutation nomail pe pd w1 c1
+permutation nomail pe pd look w1 c1
 expect s1=ok nomail=0 final=0
 
-permutation bitmap nomail pi w1 c1
+permutation bitmap nomail pi look w1 c1
 expect s1=40001 nomail=0 final=1
 
-permutation mails pz w1 c1
+permutation mails pz look w1 c1
 expect s1=40001 mails=1 final=1
 
-permutation mails pv w1 c1
+permutation mails pv look w1 c1
 expect s1=40001 mails=1 final=1
 
-permutation mails pb w1 c1
+permutation mails pb look w1 c1
 expect s1=ok mails=1 final=0
 
 # One that comes in the way of who had looked for it.
@@ -85,35 +87,35 @@ permutation nomail pi add
 expect s1=40001 add=40001 final=1
 
 # An index alone could answer, but not for a value that only equals the one that was seen.
-permutation vacuum only same w1 c1
+permutation vacuum only same look w1 c1
 expect s1=40001 only=x final=1
 
-permutation vacuum only next w1 c1
+permutation vacuum only next look w1 c1
 expect s1=ok only=x final=0
 
 # Indexes of expressions and of a part of the rows.
-permutation lower big w1 c1
+permutation lower big look w1 c1
 expect s1=40001 lower=1 final=1
 
-permutation lower out next w1 c1
+permutation lower out next look w1 c1
 expect s1=ok lower=1 final=0
 
-permutation hundred out w1 c1
+permutation hundred out look w1 c1
 expect s1=40001 hundred=150 final=1
 
-permutation hundred same next w1 c1
+permutation hundred same next look w1 c1
 expect s1=ok hundred=150 final=0
 
 # A constraint that is checked late.
-permutation late swap w1 c1
+permutation late swap look w1 c1
 expect s1=40001 late=1 final=1
 
-permutation late three w1 c1
+permutation late three look w1 c1
 expect s1=ok late=1 final=0
 
-# Other searches are of the whole table.
-permutation null none w1 c1
+# Other searches.
+permutation null none look w1 c1
 expect s1=40001 null=0 final=1
 
-permutation range pv w1 c1
+permutation range pi look w1 c1
 expect s1=40001 range=0 final=1

@@ -1,5 +1,5 @@
-# SERIALIZABLE: the serial order is that in which transactions commit. One that writes fails if what it has read,
-# there or not, was changed by one that committed after its snapshot; one that only reads never fails.
+# SERIALIZABLE: one that writes fails if what it has read, there or not, was changed by one that committed after
+# its snapshot, and that one has read what it writes.
 
 levels serializable
 
@@ -53,19 +53,19 @@ permutation r1 w2 c2 w1 c1
 expect s1=ok s2=ok final="1|0, 2|0"
 
 # Phantoms: the whole table, a range, a row that is not there, and one that goes.
-permutation a1 i2 c2 i1 c1
+permutation a1 a2 i2 c2 i1 c1
 expect s1=40001 s2=ok final="1|1, 2|1, 3|3"
 
-permutation g1 i2 c2 i1 c1
+permutation g1 a2 i2 c2 i1 c1
 expect s1=40001 s2=ok g1=0 final="1|1, 2|1, 3|3"
 
-permutation n1 i2 c2 w1 c1
+permutation n1 a2 i2 c2 w1 c1
 expect s1=40001 s2=ok n1=0 final="1|1, 2|1, 3|3"
 
-permutation n1 j2 c2 w1 c1
+permutation n1 a2 j2 c2 w1 c1
 expect s1=ok s2=ok n1=0 final="1|0, 2|1, 4|4"
 
-permutation o1 d2 c2 w1 c1
+permutation o1 a2 d2 c2 w1 c1
 expect s1=40001 s2=ok final="1|1"
 
 # Each inserts what the other has looked for in vain.

@@ -10,6 +10,7 @@ use crate::limits::RESERVED_RELATIONS_MAX;
 use crate::locks::directory::Claim;
 use crate::locks::key::Space;
 use crate::locks::request::{Answer, Question};
+use crate::shmem::stamps::ReadCheck;
 
 /// The words are not a message of this conversation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -139,6 +140,14 @@ pub enum ToCoordinator {
         /// Only transactions with a higher GID count.
         after: Gid,
     },
+    /// A SERIALIZABLE reader asks whether it has met a late writer. The answer is
+    /// [`ToWorker::Conflict`] with the GID of one, or [`ToWorker::BarrierReached`].
+    CheckRead {
+        /// Number of the wait; no transaction has the same.
+        ticket: u64,
+        /// What it has read, and under which snapshot.
+        check: ReadCheck,
+    },
     /// A helper has connected to the database and is free.
     HelperReady {
         /// The number with which it was started.
@@ -254,6 +263,13 @@ pub enum ToWorker {
         ticket: u64,
         /// The bits of the certifier's `Refusal`.
         reason: u64,
+    },
+    /// The transaction is a late writer, and has failed for a second conflict.
+    Dependent {
+        /// The transaction's ticket.
+        ticket: u64,
+        /// Relation of that conflict; 0 if one could only not be ruled out.
+        relation: u32,
     },
     /// The transaction failed because its member has lost its locks.
     Fenced {
@@ -460,6 +476,7 @@ variants!(ToCoordinator {
     26 => RemoveMember { member },
     27 => Ahead { number, request, fetches },
     28 => NextHolder { ticket, hash, mode, after },
+    29 => CheckRead { ticket, check },
 });
 
 variants!(ToWorker {
@@ -477,6 +494,7 @@ variants!(ToWorker {
     13 => Long { number, answer },
     14 => Done,
     15 => Failed,
+    16 => Dependent { ticket, relation },
 });
 
 variants!(ToHelper {

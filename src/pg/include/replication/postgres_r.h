@@ -25,6 +25,7 @@
 
 #include "access/htup.h"
 #include "access/skey.h"
+#include "access/genam.h"
 #include "access/tableam.h"
 #include "access/transam.h"
 #include "access/xact.h"
@@ -408,8 +409,11 @@ pgr_relation_locked(Oid relid, LOCKMODE mode)
 
 /* ---------------- reads of SERIALIZABLE transactions ---------------- */
 
-/* What the current transaction reads is taken down, and certified. */
+/* What the current transaction reads is taken down. */
 extern PGDLLIMPORT bool pgr_reads;
+
+/* It may write, so all of that must be known to this process at its commit. */
+extern PGDLLIMPORT bool pgr_reads_alone;
 
 /*
  * A foreign key is being checked by a query of this table, whose reads don't
@@ -419,10 +423,13 @@ extern PGDLLIMPORT bool pgr_reads;
 extern PGDLLIMPORT Oid pgr_unread;
 
 extern bool pgr_do_serializable(bool imported);
+extern bool pgr_do_keeps_snapshot(uint32 retakes);
 extern void pgr_do_read_table(Relation rel);
-extern void pgr_do_read_row(Relation rel, HeapTuple tup);
+extern void pgr_do_read_row(Relation rel, HeapTuple tup, IndexScanDesc scan);
 extern bool pgr_do_reads_rows(Relation rel);
-extern void pgr_do_read_index(Relation index, ScanKey keys, int nkeys);
+extern void pgr_do_read_index(IndexScanDesc scan, ScanKey keys, int nkeys);
+extern void pgr_do_read_step(IndexScanDesc scan, bool forward, bool found);
+extern void pgr_do_read_end(IndexScanDesc scan);
 extern void pgr_do_read_duplicate(Relation rel, Relation index,
 								  const ItemPointerData *tid,
 								  const Datum *values, const bool *isnull);
@@ -435,6 +442,18 @@ static inline bool
 pgr_serializable(bool imported)
 {
 	return pgr_replicated() && pgr_do_serializable(imported);
+}
+
+/* It is.  Takes the snapshot. */
+static inline Snapshot
+pgr_serializable_snapshot(Snapshot (*take) (Snapshot), Snapshot snapshot)
+{
+	uint32		retakes = 0;
+
+	do
+		snapshot = take(snapshot);
+	while (!pgr_do_keeps_snapshot(retakes++));
+	return snapshot;
 }
 
 /* Like PredicateLock...(): not with special snapshots. */
@@ -458,15 +477,15 @@ static inline void
 pgr_read_row(Relation rel, HeapTuple tup, Snapshot snapshot)
 {
 	if (pgr_reads_with(snapshot))
-		pgr_do_read_row(rel, tup);
+		pgr_do_read_row(rel, tup, NULL);
 }
 
-/* The same, in a slot. */
+/* The same by a scan of an index, in a slot. */
 static inline void
-pgr_read_slot(Relation rel, TupleTableSlot *slot, Snapshot snapshot)
+pgr_read_slot(IndexScanDesc scan, TupleTableSlot *slot)
 {
-	if (pgr_reads_with(snapshot))
-		pgr_do_read_row(rel, ExecFetchSlotHeapTuple(slot, false, NULL));
+	if (pgr_reads_with(scan->xs_snapshot))
+		pgr_do_read_row(scan->heapRelation, ExecFetchSlotHeapTuple(slot, false, NULL), scan);
 }
 
 /* Must rows be fetched that an index alone could answer for? */
@@ -478,10 +497,26 @@ pgr_reads_rows(Relation rel, Snapshot snapshot)
 
 /* An index is to be searched for what matches these keys. */
 static inline void
-pgr_read_index(Relation index, ScanKey keys, int nkeys, Snapshot snapshot)
+pgr_read_index(IndexScanDesc scan, ScanKey keys, int nkeys)
 {
-	if (pgr_reads_with(snapshot))
-		pgr_do_read_index(index, keys, nkeys);
+	if (pgr_reads_with(scan->xs_snapshot))
+		pgr_do_read_index(scan, keys, nkeys);
+}
+
+/* The scan has looked for its next entry. */
+static inline void
+pgr_read_step(IndexScanDesc scan, bool forward, bool found)
+{
+	if (pgr_reads_with(scan->xs_snapshot))
+		pgr_do_read_step(scan, forward, found);
+}
+
+/* The scan ends, perhaps before its last entry. */
+static inline void
+pgr_read_end(IndexScanDesc scan)
+{
+	if (unlikely(pgr_reads))
+		pgr_do_read_end(scan);
 }
 
 /* A foreign key between these tables was found to be violated. */

@@ -1,0 +1,102 @@
+//! What a SERIALIZABLE search has read, if it goes by a range of text, UUID or numeric, by GIN, or
+//! stops early.
+
+use support::{TestGroup, group, is_serialization_failure};
+
+const TABLES: &str = r#"
+    CREATE TABLE doc (id int4 PRIMARY KEY, path text COLLATE "C", title text COLLATE "und-x-icu",
+        name varchar COLLATE "und-x-icu", u uuid, price numeric, at int8, j jsonb, p jsonb, tags text[], body text);
+    INSERT INTO doc (id, path, at, price) SELECT i, 'm' || i, 100 * i, 5000 + i FROM generate_series(100, 199) i;
+    CREATE UNIQUE INDEX ON doc (path); CREATE INDEX ON doc (title); CREATE INDEX ON doc (name varchar_pattern_ops);
+    CREATE INDEX ON doc (u); CREATE INDEX ON doc (price DESC NULLS LAST); CREATE INDEX ON doc (at);
+    CREATE INDEX ON doc USING gin (j); CREATE INDEX ON doc USING gin (p jsonb_path_ops, tags);
+    CREATE INDEX ON doc USING gin (to_tsvector('simple', body));
+    CREATE TABLE other (id int4 PRIMARY KEY, v int8 NOT NULL); INSERT INTO other VALUES (1, 0);"#;
+
+const LOW: &str = "'10000000-0000-0000-0000-000000000000'";
+
+/// A search, a column, values that it must conflict with, and values that it need not.
+type Case = (
+    &'static str,
+    &'static str,
+    &'static [&'static str],
+    &'static [&'static str],
+);
+
+#[rustfmt::skip]
+const CASES: &[Case] = &[
+    ("WHERE path LIKE 'a/b/%'", "path", &["'a/b/'", "'a/b/c'"], &["'a/b'", "'a/b0'", "'a/c/'", "NULL"]),
+    ("WHERE path BETWEEN 'cat' AND 'cow'", "path", &["'cat'", "'cod'", "'cow'"], &["'bz'", "'cz'"]),
+    ("WHERE path > 'x'", "path", &["'xa'", "'z'"], &["'w'", "''"]),
+    ("WHERE path < 'b'", "path", &["''", "'az'"], &["'b'"]),
+    ("WHERE name LIKE 'Ab%'", "name", &["'Abc'"], &["'ab'", "'Ac'"]),
+    // Bytes don't tell the order of this collation.
+    ("WHERE title BETWEEN 'a' AND 'b'", "title", &["'A'", "'z'"], &[]),
+    ("WHERE u < '20000000-0000-0000-0000-000000000000'", "u", &[LOW], &["'30000000-0000-0000-0000-000000000000'"]),
+    ("WHERE price BETWEEN -1.5 AND 10", "price", &["-1.5", "0", "1e-400", "10.00"], &["-3", "20", "'NaN'"]),
+    ("WHERE price > 1e30", "price", &["1e400", "'Infinity'", "'NaN'"], &["1e20"]),
+    ("ORDER BY at LIMIT 2", "at", &["-5", "10050"], &["10500", "NULL"]),
+    ("ORDER BY at DESC LIMIT 1", "at", &["NULL", "99999"], &["19000"]),
+    ("WHERE at > 15000 ORDER BY at LIMIT 1", "at", &["15050"], &["14000", "16000"]),
+    ("WHERE at > 19800 ORDER BY at LIMIT 5", "at", &["99999"], &["16000"]),
+    ("ORDER BY path LIMIT 1", "path", &["'a'", "'m10'"], &["'n'", "NULL"]),
+    ("ORDER BY price DESC NULLS LAST LIMIT 1", "price", &["6000"], &["10", "NULL"]),
+    ("ORDER BY price NULLS FIRST LIMIT 1", "price", &["NULL", "10"], &["20000"]),
+    (r#"WHERE j @> '{"k": 1}'"#, "j", &[r#"'{"k": 1.0, "l": 2}'"#], &[r#"'{"k": 2}'"#, "NULL"]),
+    ("WHERE j ?| '{a,b}'", "j", &[r#"'{"a": 1}'"#, r#"'["b"]'"#], &[r#"'{"c": 1}'"#]),
+    ("WHERE j @> '{}'", "j", &["'{}'", r#"'{"c": 1}'"#], &[]),
+    (r#"WHERE p @> '{"k": 1}'"#, "p", &[r#"'{"k": 1}'"#], &[r#"'{"l": 1}'"#]),
+    ("WHERE tags && '{a,b}'", "tags", &["'{b,c}'"], &["'{c,NULL}'", "'{}'"]),
+    ("WHERE tags <@ '{a}'", "tags", &["'{}'"], &[]),
+    ("WHERE to_tsvector('simple', body) @@ 'cat & !dog'", "body", &["'a cat'"], &["'a cow'", "NULL"]),
+    ("WHERE to_tsvector('simple', body) @@ 'ca:*'", "body", &["'a cat'"], &[]),
+];
+
+/// Whether member 1 fails after these statements, when member 2 has made a change and has read what
+/// member 1 then writes.
+fn fails_after(group: &TestGroup, search: &str, change: &str) -> bool {
+    let begin =
+        "SET enable_seqscan = off; SET enable_sort = off; BEGIN ISOLATION LEVEL SERIALIZABLE";
+    let mut client = group.client(1);
+    (client.batch_execute(&format!("{begin}; {search}"))).expect(search);
+    group.execute(2, &format!("{begin}; SELECT FROM other; {change}; COMMIT"));
+    let outcome = client.batch_execute("UPDATE other SET v = v + 1; COMMIT");
+    outcome.is_err_and(|error| {
+        assert!(is_serialization_failure(&error), "{error:?}");
+        true
+    })
+}
+
+#[test]
+fn a_search_conflicts_with_what_it_could_have_found_and_little_else() {
+    let group = group("narrow-searches", 2, TABLES);
+    // No other column has a null or an extreme that the searches could find.
+    let template = "INSERT INTO doc (id, at, price, path) VALUES (1, 17000, 5150.5, 'm150x')";
+    let reset = format!("DELETE FROM doc WHERE id < 100; {template}");
+    let by_prefix = "SELECT FROM doc WHERE path LIKE 'a%'";
+    let far = "INSERT INTO doc (id, path) VALUES (2, 'z')";
+    assert!(fails_after(&group, by_prefix, far), "it names no entry yet");
+    let mut wrong = Vec::new();
+    for (search, column, inside, outside) in CASES {
+        for value in inside.iter().chain(*outside) {
+            group.execute(2, &reset);
+            let search = format!("SELECT id FROM doc {search}");
+            let change = format!("UPDATE doc SET {column} = {value} WHERE id = 1");
+            if fails_after(&group, &search, &change) != inside.contains(value) {
+                wrong.push(format!("{search}; {change}"));
+            }
+        }
+    }
+    assert_eq!(wrong, [""; 0]);
+
+    group.execute(2, &reset);
+    let cursor = "DECLARE c SCROLL CURSOR FOR SELECT id FROM doc ORDER BY at; FETCH 3 c";
+    let insert = |at| format!("INSERT INTO doc (id, at) VALUES ({at} / 10 - 1000, {at})");
+    assert!(!fails_after(&group, cursor, &insert(10_900)));
+    assert!(fails_after(&group, cursor, &insert(10_150)));
+    let caught = format!("SAVEPOINT s; {cursor}; ROLLBACK TO s");
+    assert!(fails_after(&group, &caught, &insert(10_050)));
+    let turned = format!("{cursor}; FETCH BACKWARD 1 c");
+    assert!(fails_after(&group, &turned, &insert(10_020)));
+    group.assert_identical();
+}
