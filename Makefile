@@ -13,7 +13,7 @@ TEST = scripts/test $(if $(RESUME),--resume)
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
-demo: setup ## three members under pgbench, verified to be identical
+demo: setup ## three members under pgbench lose their leader, and no commit
 	scripts/build-pg pgsql demo
 	build/pgsql/bin/pgr demo
 

@@ -198,7 +198,7 @@ pub enum Command {
         #[arg(long)]
         purge: bool,
     },
-    /// Run pgbench on three members at the same time, and check that they are equal afterwards
+    /// Run pgbench on three members, kill the leader under load, and check that nothing is lost
     Demo {
         /// Seconds of pgbench
         #[arg(short = 'T', long, default_value_t = 15)]

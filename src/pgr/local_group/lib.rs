@@ -85,7 +85,7 @@ impl std::error::Error for LocalGroupError {}
 pub type Result<T> = std::result::Result<T, LocalGroupError>;
 
 /// Text of a server's error: SQLSTATE, message, DETAIL and HINT.
-pub(crate) fn db_error(error: &postgres::Error) -> String {
+pub fn db_error(error: &postgres::Error) -> String {
     match error.as_db_error() {
         None => error.to_string(),
         Some(db) => {

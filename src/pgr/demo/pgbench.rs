@@ -1,44 +1,15 @@
-//! `pgr demo`: shows a group at work.
+//! The demo's first act: all members write the same rows.
 
-use crate::console::{print_report, programs, progress};
-use local_group::{LocalGroup, LocalGroupError, Result, Server, UpOptions, verify};
-use std::path::PathBuf;
-use std::process::{Child, ExitCode, Stdio};
-use std::time::Duration;
+use local_group::{LocalGroup, LocalGroupError, Result, Server};
+use std::process::{Child, Stdio};
 
 const CLIENTS: &str = "4";
 
-/// Creates three members, runs pgbench on all of them, and compares them at the end.
-pub fn run(seconds: u32, port: u16, dir: Option<PathBuf>) -> Result<ExitCode> {
-    let keep = dir.is_some();
-    let dir = dir
-        .unwrap_or_else(|| std::env::temp_dir().join(format!("pgr-demo-{}", std::process::id())));
-    let mut say = progress();
-    let mut options = UpOptions::new(programs()?);
-    options.port = port;
-    options.pgbench_scale = Some(2);
-    let made = LocalGroup::up(&dir, &options, &mut say);
-    let outcome = made.and_then(|group| {
-        say(&format!(
-            "pgbench, TPC-B-like, {CLIENTS} clients on each of the three members for {seconds} s"
-        ));
-        let done = load(&group, seconds, &mut say);
-        say("comparing all members row by row");
-        let report = done.and_then(|()| verify::verify(&group, Duration::from_secs(60)))?;
-        Ok(print_report(&report))
-    });
-    if keep {
-        println!(
-            "The members go on; `pgr status -D {0}`, `pgr down -D {0} --purge`.",
-            dir.display()
-        );
-    } else if let Ok(group) = LocalGroup::open(&dir) {
-        group.purge()?;
-    }
-    outcome
-}
-
-fn load(group: &LocalGroup, seconds: u32, say: &mut dyn FnMut(&str)) -> Result<()> {
+/// Runs pgbench on all members at once. No transaction may fail.
+pub fn run(group: &LocalGroup, seconds: u32, say: &mut dyn FnMut(&str)) -> Result<()> {
+    say(&format!(
+        "pgbench, TPC-B-like, {CLIENTS} clients on each of the three members for {seconds} s"
+    ));
     let mut running: Vec<(Server, Child)> = Vec::new();
     for server in &group.servers {
         let child = server
