@@ -23,6 +23,7 @@ mod dumps;
 mod engines;
 mod fairness;
 mod features;
+mod fit;
 mod giving_way;
 mod group;
 mod health;

@@ -155,6 +155,7 @@ fn add(group: &mut TestGroup, section: &str) -> Server {
 fn every_section_with_a_recipe_has_a_test() {
     let tests = [
         include_str!("configuration.rs"),
+        include_str!("fit.rs"),
         include_str!("manual.rs"),
         include_str!("resync.rs"),
     ]

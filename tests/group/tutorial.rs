@@ -1,9 +1,9 @@
-//! The tutorial of the manual: its commands run as they are written, and print what the page
-//! shows. Only the ports are replaced.
+//! A newcomer's first steps: the demo, README's session and the tutorial. The commands of the pages
+//! run as they are written, and print what the pages show. Only the ports are replaced.
 
-use local_group::Account;
 use local_group::group::{GROUP_PORT_OFFSET, reachable_programs};
 use local_group::server::wait_for;
+use local_group::{Account, LocalGroup};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use std::collections::BTreeMap;
@@ -66,6 +66,9 @@ struct Home(PathBuf);
 
 impl Drop for Home {
     fn drop(&mut self) {
+        if let Ok(Err(error)) = LocalGroup::open(&self.0.join("play")).map(LocalGroup::purge) {
+            eprintln!("{error}");
+        }
         for member in 1..=3 {
             let data = self.0.join(format!("tutorial/m{member}"));
             if let Ok(log) = fs::read_to_string(data.with_extension("log")) {
@@ -189,27 +192,60 @@ fn outline(output: &[String]) -> Vec<String> {
     words
 }
 
+/// An empty folder, the programs that its owner can run, and a shell in it.
+fn newcomer(name: &str) -> (Home, PathBuf, Terminal) {
+    let name = format!("pgr-test-{name}-{}", std::process::id());
+    let home = Home(std::env::temp_dir().join(name));
+    fs::create_dir(&home.0).expect("a folder");
+    let account = Account::for_dir(&home.0).expect("an account");
+    account.own(&home.0).expect("chown");
+    let bin = reachable_programs(&bin_dir(), &home.0, &account).expect("the programs");
+    let shell = Terminal::open(&home.0, &bin, "bash", format!("echo \"{END}$?\""));
+    (home, bin, shell)
+}
+
+#[test]
+fn the_demo_kills_the_leader_and_finds_every_acknowledged_commit() {
+    let (_home, _, mut shell) = newcomer("demo");
+    let port = options(3).port;
+    let (printed, has_succeeded) = shell.run(&format!("TMPDIR=$PWD pgr demo -T 1 -p {port}"));
+    assert!(has_succeeded, "{printed:#?}");
+    let mut lines = printed.iter();
+    for words in [
+        "kill -9 of the leader",
+        "the longest pause was",
+        "acknowledged commits are on all three members",
+        "pgr up -D",
+    ] {
+        let is_said = lines.any(|line| line.contains(words));
+        assert!(is_said, "{words}: {printed:#?}");
+    }
+}
+
+#[test]
+fn the_session_of_the_readme_prints_what_it_shows() {
+    follow("README.md", 10);
+}
+
 #[test]
 fn the_tutorial_prints_what_its_page_shows() {
+    follow("docs/tutorial.md", 26);
+}
+
+fn follow(page: &str, least_steps: usize) {
     // The page's ports end in the number of the member, and those of a test begin at a full ten.
     let port = options(3).port;
     assert!(port.is_multiple_of(10), "{port}");
-    let page = fs::read_to_string(checkout().join("docs/tutorial.md")).expect("the page");
+    let page = fs::read_to_string(checkout().join(page)).expect(page);
     let clients = format!("{}", port / 10);
     let members = format!("{}", (port + GROUP_PORT_OFFSET) / 10);
     let pieces = page
         .split("550")
         .map(|piece| piece.replace("750", &members));
     let steps = steps(&Vec::from_iter(pieces).join(&clients));
-    assert!(steps.len() > 25, "the page is not read as it is written");
+    assert!(steps.len() >= least_steps, "the page is misread");
 
-    let name = format!("pgr-test-tutorial-{}", std::process::id());
-    let home = Home(std::env::temp_dir().join(name));
-    fs::create_dir(&home.0).expect("a folder");
-    let account = Account::for_dir(&home.0).expect("an account");
-    account.own(&home.0).expect("chown");
-    let bin = reachable_programs(&bin_dir(), &home.0, &account).expect("the programs");
-    let mut shell = Terminal::open(&home.0, &bin, "bash", format!("echo \"{END}$?\""));
+    let (home, bin, mut shell) = newcomer(&format!("page-{port}"));
     let (mut sessions, mut waiting) = (BTreeMap::new(), None);
 
     for Step {

@@ -1,0 +1,91 @@
+//! The manual's query for what does not fit, on a server without replication.
+
+use crate::manual::{psql, recipe};
+use support::group;
+use support::stock::stock;
+
+/// Objects that resemble those of [`FINDINGS`], and are no trouble.
+const HARMLESS: &str = "
+    CREATE TABLE parent (id int4 PRIMARY KEY, name text UNIQUE);
+    CREATE TABLE events (what text); INSERT INTO events VALUES ('only inserted');
+    CREATE TABLE identified (id int4 NOT NULL UNIQUE);
+    ALTER TABLE identified REPLICA IDENTITY USING INDEX identified_id_key;
+    INSERT INTO identified VALUES (1); DELETE FROM identified;
+    CREATE TABLE parts (id int4) PARTITION BY LIST (id);
+    CREATE TABLE part PARTITION OF parts DEFAULT; CREATE INDEX ON ONLY parts (id);
+    CREATE ACCESS METHOD other_name TYPE TABLE HANDLER heap_tableam_handler;
+    CREATE TABLE renamed (id int4) USING other_name;
+    CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+    CREATE TRIGGER t AFTER INSERT ON parent REFERENCING NEW TABLE AS n
+        FOR EACH ROW EXECUTE FUNCTION nothing();
+    SELECT pg_stat_force_next_flush()";
+
+/// What the query must say, and the statements that give it the reason.
+const FINDINGS: [(&str, &str); 11] = [
+    (
+        "refused|columnar|access method",
+        "CREATE FUNCTION handler(internal) RETURNS table_am_handler
+            LANGUAGE internal AS 'heap_tableam_handler';
+        CREATE ACCESS METHOD columns TYPE TABLE HANDLER handler;
+        CREATE TABLE columnar (id int4) USING columns",
+    ),
+    (
+        "differs|child|unlogged\nrefused|child|unlogged with a permanent parent",
+        "CREATE UNLOGGED TABLE child () INHERITS (parent)",
+    ),
+    (
+        "differs|referrer|unlogged\nrefused|referrer|unlogged with a permanent parent",
+        "CREATE UNLOGGED TABLE referrer (id int4 REFERENCES parent)",
+    ),
+    (
+        "refused|parent|trigger with transition tables",
+        "ALTER TABLE parent ENABLE ALWAYS TRIGGER t",
+    ),
+    (
+        "refused|feed|two-phase subscription",
+        "CREATE SUBSCRIPTION feed CONNECTION 'dbname=none' PUBLICATION p
+            WITH (connect = false, two_phase)",
+    ),
+    (
+        "finish first|parent_name_key|invalid index",
+        "UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'parent_name_key'::regclass",
+    ),
+    (
+        "finish first|part|half detached",
+        "UPDATE pg_inherits SET inhdetachpending = true WHERE inhrelid = 'part'::regclass",
+    ),
+    (
+        "finish first|open|prepared transaction",
+        "BEGIN; PREPARE TRANSACTION 'open'",
+    ),
+    (
+        "slow|events|no key",
+        "DELETE FROM events; SELECT pg_stat_force_next_flush()",
+    ),
+    (
+        "slow|booking|exclusion constraint",
+        "CREATE TABLE booking (during tsrange, EXCLUDE USING gist (during WITH &&))",
+    ),
+    (
+        "slow|flags|unique bits, money or text search",
+        "CREATE TABLE flags (bits bit(8) UNIQUE)",
+    ),
+];
+
+#[test]
+fn the_query_names_what_does_not_fit_and_nothing_else() {
+    let group = group("fit", 1, "");
+    let server = stock(&group, "max_prepared_transactions = 1", "CREATE ROLE plain");
+    let run = |script: &str| psql(&server.0, "postgres", script);
+    let query = format!("SET ROLE plain; {}", recipe("fit: Check the schema"));
+    run(HARMLESS);
+    let mut known = run(&query);
+    assert_eq!(known, "");
+    for (finding, reason) in FINDINGS {
+        run(reason);
+        let all = run(&query);
+        let new = all.lines().filter(|line| !known.contains(line));
+        assert_eq!(Vec::from_iter(new).join("\n"), finding);
+        known = all;
+    }
+}
