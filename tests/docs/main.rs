@@ -93,7 +93,7 @@ fn is_in_source(root: &Path, name: &str) -> bool {
 #[test]
 fn the_files_and_tests_that_pages_name_as_evidence_are_there() {
     let root = support::checkout();
-    for page in ["ARCHITECTURE.md", "docs/guarantees.md"] {
+    for page in ["ARCHITECTURE.md", "tests/GUARANTEES.md"] {
         let text = std::fs::read_to_string(root.join(page)).expect(page);
         let code = prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
         let names =
@@ -122,7 +122,7 @@ fn make_test_runs_each_test_of_groups_that_a_guarantee_names() {
     // The harness would pass over a name that no test has.
     let unknown = Vec::from_iter(first.iter().filter(|name| !is_in_source(&root, name)));
     assert!(unknown.is_empty(), "{unknown:#?}");
-    let guarantees = read("docs/guarantees.md");
+    let guarantees = read("tests/GUARANTEES.md");
     let named = guarantees
         .split('`')
         .filter(|c| c.starts_with("tests/group/"));

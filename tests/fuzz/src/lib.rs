@@ -1,4 +1,4 @@
-//! Properties of the decoders, for libFuzzer. `docs/testing.md` says how to run them.
+//! Properties of the decoders, for libFuzzer. `tests/README.md` says how to run them.
 //!
 //! Each target has two functions. `check` asserts the properties for an input, and returns whether
 //! the decoder has accepted it. `seeds` returns inputs that the encoders have made.
