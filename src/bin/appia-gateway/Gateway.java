@@ -3,7 +3,7 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import net.sf.appia.protocols.common.RegisterSocketEvent;
 
-/** Lets the servers of a machine use Appia. See docs/appia-gateway.md. */
+/** Lets the servers of a machine use Appia. See README.md. */
 public final class Gateway {
     private static final String PORT = "[0-9]{1,5}";
     static final String ADDRESS = "[\\w.-]+:" + PORT;

@@ -1,4 +1,4 @@
-//! The gateway's side of `docs/appia-gateway.md`.
+//! The gateway's side of `src/bin/appia-gateway/README.md`.
 
 use super::dialect::{Client, Dialect, Login, Request, big_endian, bytes, counted, read_counted};
 use std::io::{self, Read, Write};

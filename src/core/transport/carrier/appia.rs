@@ -1,4 +1,4 @@
-//! Appia, by the gateway in this folder. `docs/appia-gateway.md` has the protocol.
+//! Appia, by a gateway. `src/bin/appia-gateway/README.md` has the protocol.
 
 use super::protocol::{ClientId, ClientView, Event, Protocol, frame, malformed, truncated};
 use crate::gcs::options::Endpoint;
