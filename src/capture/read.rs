@@ -6,7 +6,7 @@
 //! here.
 
 use super::relation::{self, Kind, Relation};
-use super::scans::{self, OpenScan, Progress};
+use super::scans::{OpenScan, Progress};
 use super::scratch::{whole, with_scratch};
 use super::search::{self, Sought};
 use super::serializable::{self, with};
@@ -81,8 +81,10 @@ pub fn row(rel: Handle, row: Tuple, scan: Option<IndexScan>) -> Result<()> {
     }
     let key = with_scratch(|s| {
         let (_, row) = whole(rel, &relation, row, &mut s.old)?;
-        if let Some(scan) = scan {
-            scans::reached(scan, (&s.old, row.data))?;
+        if let Some(mut open) = scan.and_then(take_scan) {
+            let reached = open.reach((&s.old, row.data));
+            put_scan(open);
+            reached?;
         }
         relation.row_key(&s.old, row.data)
     })?;
@@ -105,7 +107,7 @@ pub fn index(scan: IndexScan, keys: ScanKeys) -> Result<()> {
     let may_narrow = serializable::may_narrow();
     let (all, window) = with_scratch(|_| search::sought(&relation, index, keys, may_narrow))?;
     match window.filter(|_| scan.is_stepwise()) {
-        Some(window) => scans::put(OpenScan {
+        Some(window) => put_scan(OpenScan {
             scan,
             relation,
             all,
@@ -120,12 +122,27 @@ pub fn index(scan: IndexScan, keys: ScanKeys) -> Result<()> {
 
 /// Notes that a scan has looked for its next entry. Returns whether that has recorded anything.
 pub fn step(scan: IndexScan, is_forward: bool, has_found: bool) -> bool {
-    scans::step(scan, is_forward, has_found) && end_scan(scan)
+    let is_complete = state::with(|t| {
+        let open = t.scans.iter_mut().rfind(|open| open.scan == scan);
+        open.is_some_and(|open| open.step(is_forward, has_found))
+    });
+    is_complete && end_scan(scan)
+}
+
+fn take_scan(scan: IndexScan) -> Option<OpenScan> {
+    state::with(|t| {
+        let at = t.scans.iter().rposition(|open| open.scan == scan)?;
+        Some(t.scans.swap_remove(at))
+    })
+}
+
+fn put_scan(open: OpenScan) {
+    state::with(|t| t.scans.push(open));
 }
 
 /// Records a scan that ends. Returns false if it was recorded before.
 pub fn end_scan(scan: IndexScan) -> bool {
-    scans::take(scan).map(add_scan).is_some()
+    take_scan(scan).map(add_scan).is_some()
 }
 
 /// Records all scans that are still open.

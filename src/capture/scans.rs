@@ -6,7 +6,6 @@
 
 use super::relation::Relation;
 use super::search::{Sought, Window};
-use super::state;
 use crate::pg::guard::Result;
 use crate::pg::search::{IndexScan, Layout};
 use pgr_core::row::layout::Span;
@@ -48,54 +47,30 @@ impl OpenScan {
             None => Sought::Nothing,
         }
     }
-}
 
-/// Takes a scan out of the open ones.
-pub(super) fn take(scan: IndexScan) -> Option<OpenScan> {
-    state::with(|t| {
-        let at = t.scans.iter().rposition(|open| open.scan == scan)?;
-        Some(t.scans.swap_remove(at))
-    })
-}
-
-/// Adds one.
-pub(super) fn put(open: OpenScan) {
-    state::with(|t| t.scans.push(open));
-}
-
-/// Notes that a scan has looked for its next entry. Returns true if it must be recorded now.
-pub(super) fn step(scan: IndexScan, is_forward: bool, has_found: bool) -> bool {
-    state::with(|t| {
-        let open = t.scans.iter_mut().rfind(|open| open.scan == scan);
-        open.is_some_and(|OpenScan { progress, .. }| {
-            let has_turned = progress.is_forward.replace(is_forward) == Some(!is_forward);
-            progress.is_complete |= has_turned || !has_found;
-            progress.is_complete
-        })
-    })
-}
-
-/// Notes that a scan has returned this row.
-pub(super) fn reached(scan: IndexScan, row: (&[Span], &[u8])) -> Result<()> {
-    let Some(mut open) = take(scan) else {
-        return Ok(());
-    };
-    let rises = open.progress.is_forward != Some(open.layout.is_descending);
-    let reached = open.window.up_to(&open.relation, row, rises);
-    let progress = &mut open.progress;
-    match &reached {
-        Ok(Some(reached))
-            if progress
-                .passed
-                .as_ref()
-                .is_none_or(|old| reached.exceeds(old, rises)) =>
-        {
-            progress.passed = Some(reached.clone());
-        }
-        // A merge join goes back to a row that it has marked.
-        Ok(Some(_)) => {}
-        Ok(None) | Err(_) => progress.is_complete = true,
+    /// Notes that it has looked for its next entry. Returns true if it must be recorded now.
+    pub fn step(&mut self, is_forward: bool, has_found: bool) -> bool {
+        let progress = &mut self.progress;
+        let has_turned = progress.is_forward.replace(is_forward) == Some(!is_forward);
+        progress.is_complete |= has_turned || !has_found;
+        progress.is_complete
     }
-    put(open);
-    reached.map(drop)
+
+    /// Notes that it has returned this row.
+    pub fn reach(&mut self, row: (&[Span], &[u8])) -> Result<()> {
+        let rises = self.progress.is_forward != Some(self.layout.is_descending);
+        let reached = self.window.up_to(&self.relation, row, rises);
+        let progress = &mut self.progress;
+        match &reached {
+            Ok(Some(reached))
+                if (progress.passed.as_ref()).is_none_or(|old| reached.exceeds(old, rises)) =>
+            {
+                progress.passed = Some(reached.clone());
+            }
+            // A merge join goes back to a row that it has marked.
+            Ok(Some(_)) => {}
+            Ok(None) | Err(_) => progress.is_complete = true,
+        }
+        reached.map(drop)
+    }
 }

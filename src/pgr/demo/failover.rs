@@ -1,11 +1,13 @@
 //! The demo's second act: the leader is killed under load, and no acknowledged commit is lost.
 
-use super::TIMEOUT;
 use local_group::group::query_one;
 use local_group::server::wait_for;
 use local_group::{LocalGroup, LocalGroupError, Result, Server, db_error, status};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+
+/// For each step that waits for the group.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Each client commits so many rows before the kill, and as many after it.
 const COMMITS: usize = 100;

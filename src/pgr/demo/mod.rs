@@ -9,9 +9,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// For each step that waits for the group.
-const TIMEOUT: Duration = Duration::from_secs(120);
-
 /// Creates three members, runs pgbench on all of them, kills the leader under load, and compares
 /// them at the end.
 pub fn run(seconds: u32, port: u16, dir: Option<PathBuf>) -> Result<ExitCode> {
@@ -28,7 +25,8 @@ pub fn run(seconds: u32, port: u16, dir: Option<PathBuf>) -> Result<ExitCode> {
         pgbench::run(&group, seconds, &mut say)?;
         failover::run(&group, &mut say)?;
         say("comparing all members row by row");
-        Ok(print_report(&verify::verify(&group, TIMEOUT)?))
+        let report = verify::verify(&group, Duration::from_secs(60))?;
+        Ok(print_report(&report))
     });
     if keep {
         println!(

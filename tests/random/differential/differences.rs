@@ -20,7 +20,7 @@ const REFUSALS: &[Refusal] = &[
     ("0A000", "cannot PREPARE a transaction that has"),
     // SERIALIZABLE writes, and schema changes that can't be right for the rows of other members.
     ("0A000", "unlogged"),
-    // Member 3 has another OID for this role, so no row may hold it (docs/differences.md).
+    // Member 3 has another OID for this role, so no row may hold it (docs/rare-differences.md).
     ("0A000", "kept_b"),
     // What START REPLICATION refuses.
     ("0A000", "access method"),

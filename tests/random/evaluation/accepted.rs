@@ -25,7 +25,7 @@ pub fn has_one_outcome(script: &Script, turns: &[Turn]) -> bool {
 }
 
 /// A session that waits behind one of its own member has the group's lock already, so NOWAIT and
-/// SKIP LOCKED find that taken (`docs/differences.md`).
+/// SKIP LOCKED find that taken (`docs/rare-differences.md`).
 fn meets_waiting_neighbour(script: &Script, turns: &[Turn]) -> bool {
     let never_waits = |text: &str| text.contains("SKIP LOCKED") || text.contains("NOWAIT");
     let in_routine = script.setup.iter().any(|object| never_waits(object));
@@ -66,7 +66,7 @@ fn passes_at_gate(turn: &Turn) -> bool {
 }
 
 /// A duplicate of a row that another member is updating may fail or do nothing at once, where one
-/// server waits first (`docs/differences.md`).
+/// server waits first (`docs/rare-differences.md`).
 fn may_duplicate_updated_row(script: &Script, turns: &[Turn]) -> bool {
     let texts = |role| turns.iter().filter_map(move |turn| turn.step.text_of(role));
     let updates = |text: &str| UPDATES.iter().any(|part| text.contains(part));

@@ -137,7 +137,7 @@ impl<'a> Difference<'a> {
         (!is_over || !waits_for_table).then_some("a race on one server")
     }
 
-    /// Each reason is a case in `docs/differences.md`.
+    /// Each reason is a case in `docs/rare-differences.md`.
     fn by_the_manual(&self) -> Option<&'static str> {
         let (expected, found) = (
             self.expected[&self.session].kind(),
