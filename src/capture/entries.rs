@@ -66,12 +66,11 @@ pub(super) fn add_index_keys(
         }
         (_, None) => true,
     };
+    // Likewise, a search in a GIN index has the entries of only one column.
     let is_new = |inverted: &&Inverted| {
         changed.is_none_or(|changed| {
             let computed = inverted.computed.zip(relation.definitions.as_ref());
-            inverted
-                .attribute
-                .is_some_and(|at| changed[usize::from(at)])
+            (inverted.columns.iter()).any(|column| changed[usize::from(*column)])
                 || computed.is_some_and(|((_, digest), all)| all.is_affected(digest, changed))
         })
     };
@@ -206,7 +205,7 @@ impl<'a> Namer<'a> {
         (function, collation): (HashProc, u32),
     ) -> Result<bool> {
         let Some(value) = value else {
-            if self.detail >= Detail::Ranges && self.column == 0 {
+            if self.detail >= Detail::Ranges {
                 self.key(Bucket::NULL.key(self.bucket))?;
             }
             return Ok(false);

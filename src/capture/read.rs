@@ -45,7 +45,10 @@ pub fn begin(imported: bool) -> Result<bool> {
     }
     serializable::set_snapshot(snapshot);
     match imported {
-        true => serializable::import(),
+        true => {
+            relation::forget_snapshots();
+            serializable::import();
+        }
         false => serializable::before_snapshot(),
     }
     Ok(true)
@@ -76,7 +79,7 @@ pub fn row(rel: Handle, row: Tuple, scan: Option<IndexScan>) -> Result<()> {
         return Ok(());
     }
     let relation = relation::lookup(rel)?;
-    if relation.kind != Kind::Replicated {
+    if !is_read_by_keys(&relation)? {
         return Ok(());
     }
     let key = with_scratch(|s| {
@@ -101,7 +104,7 @@ pub fn index(scan: IndexScan, keys: ScanKeys) -> Result<()> {
         return Ok(());
     }
     let relation = of_index(index)?;
-    if relation.kind != Kind::Replicated {
+    if !is_read_by_keys(&relation)? {
         return Ok(());
     }
     let may_narrow = serializable::may_narrow();
@@ -196,9 +199,11 @@ pub fn duplicate(
     {
         return Err(overtaken(&relation));
     }
-    // The transaction has read only that the value exists. KEY SHARE allows any change that keeps
-    // it.
-    add(&relation, key.as_slice(), LockMode::KeyShare);
+    if is_read_by_keys(&relation)? {
+        // The transaction has read only that the value exists. KEY SHARE allows any change that
+        // keeps it.
+        add(&relation, key.as_slice(), LockMode::KeyShare);
+    }
     Ok(())
 }
 
@@ -221,6 +226,20 @@ fn is_known(oid: u32) -> bool {
     oid < FIRST_NORMAL_OID
         || oid == backend::unread()
         || with(|reads| reads.has_whole(oid)) != Some(false)
+}
+
+/// Whether a read of a relation must be recorded by keys. Writers that the snapshot does not show
+/// had other keys if its indexes or its identity are newer, so it then counts as read as a whole.
+fn is_read_by_keys(relation: &Relation) -> Result<bool> {
+    if relation.kind != Kind::Replicated {
+        return Ok(false);
+    }
+    if !relation.is_in_snapshots.get() && pg_search::is_reshaped(relation.oid)? {
+        add(relation, &[], LockMode::Share);
+        return Ok(false);
+    }
+    relation.is_in_snapshots.set(true);
+    Ok(true)
 }
 
 /// The table of an index that is being searched.

@@ -104,6 +104,8 @@ pub struct Relation {
     pub row_intent: Cell<KeyStamp>,
     /// Place of the key that orders changes of rows without an identity after all earlier writes.
     pub order: Cell<KeyStamp>,
+    /// Whether it is known to be as the session's snapshots show it.
+    pub is_in_snapshots: Cell<bool>,
     valid: Cell<bool>,
     /// Owns the memory of `EntrySource::Computed`.
     _context: Option<Context>,
@@ -170,6 +172,8 @@ pub struct Inverted {
     pub column: GinColumn,
     /// The column of the table (from 0), unless it is an expression.
     pub attribute: Option<u16>,
+    /// All columns of the table (from 0) among the index keys.
+    pub columns: Vec<u16>,
     /// The `IndexInfo` and the digest of an index with expressions or a predicate.
     pub computed: Option<(Info, u64)>,
     digest: u64,
@@ -398,6 +402,11 @@ fn cached(rel: Handle) -> Result<Rc<Relation>> {
     Ok(found)
 }
 
+/// Called when the session gets a snapshot that may be older than its earlier ones.
+pub(super) fn forget_snapshots() {
+    CACHE.with(|cache| (cache.borrow().values()).for_each(|r| r.is_in_snapshots.set(false)));
+}
+
 /// Describes a relation in a message.
 #[must_use]
 pub fn described(oid: u32) -> String {
@@ -455,6 +464,7 @@ fn build(rel: Handle) -> Result<Relation> {
         unnamed: Cell::default(),
         row_intent: Cell::default(),
         order: Cell::default(),
+        is_in_snapshots: Cell::new(false),
         valid: Cell::new(true),
         _context: None,
     };
@@ -628,9 +638,7 @@ fn add_index(
         return Ok(());
     }
     let definition = relation::index_definition(index)?.map(|d| d.0);
-    let all: Vec<u16> = (keys.iter().filter(|k| **k > 0))
-        .map(|k| *k as u16 - 1)
-        .collect();
+    let all = plain_columns(keys);
     let keys = &keys[..hashes.len()];
     let key_columns = || {
         let column = |(key, (hash, collation)): (&i16, &(HashProc, u32))| KeyColumn {
@@ -683,6 +691,12 @@ fn add_index(
     Ok(())
 }
 
+/// The columns of the table (from 0) among the keys of an index.
+fn plain_columns(keys: &[i16]) -> Vec<u16> {
+    let plain = keys.iter().filter(|key| **key > 0);
+    plain.map(|key| *key as u16 - 1).collect()
+}
+
 /// Adds the columns of a GIN index to the relation.
 fn add_inverted(
     rel: &mut Relation,
@@ -703,6 +717,7 @@ fn add_inverted(
             index: relation::oid(index),
             column,
             attribute: (*key > 0).then(|| *key as u16 - 1),
+            columns: plain_columns(keys),
             computed: defined.as_ref().map(|(own, info)| (*info, own.digest)),
             digest: digest.finish(),
         });

@@ -72,10 +72,6 @@ impl Window {
             }
             _ => return Ok(None),
         };
-        // Without bounds, the previous columns have keys that are good enough.
-        if !is_bounded && column > 0 {
-            return Ok(None);
-        }
         let start = KeyHash::new(relation.oid, What::Bucket(sorted.digest));
         let (hashes, most) = (
             sorted.source.hashes(),
@@ -163,9 +159,6 @@ pub fn sought(
     let Some(search) = pg_search::searched(index, keys)? else {
         return Ok((Sought::Nothing, None));
     };
-    if pg_search::is_index_newer(index)? {
-        return Ok((Sought::Whole, None));
-    }
     let oid = pg_relation::oid(index);
     let listed = match by_values(relation, oid, &search)? {
         Listed::All(sought) => return Ok((sought, None)),

@@ -9,6 +9,7 @@ use crate::process::{channel, membership};
 use pgr_core::changeset::Key;
 use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
+use pgr_core::shmem::ProcSlot;
 use pgr_core::shmem::stamps::SnapshotBounds;
 use pgr_core::writeset::read_set::ReadSet;
 use std::sync::atomic::Ordering;
@@ -40,7 +41,7 @@ pub fn bounds_of_new_snapshot() -> Option<SnapshotBounds> {
 /// Begins to record reads, if the transaction may write or must stamp them under this snapshot.
 pub fn begin_reads(stamped: Option<SnapshotBounds>) {
     if stamped.is_none() && !is_tracked() {
-        return;
+        return publish();
     }
     state::with(|t| {
         t.bounds = stamped.unwrap_or(t.bounds);
@@ -50,16 +51,22 @@ pub fn begin_reads(stamped: Option<SnapshotBounds>) {
             reads.clear_news();
         }
     });
-    publish(stamped);
+    publish();
     backend::set_reads(true, is_tracked());
 }
 
-/// Tells parallel workers of the snapshot.
-fn publish(bounds: Option<SnapshotBounds>) {
+/// Tells parallel workers and importers of the snapshot.
+fn publish() {
     if leader_slot() != shmem::my_slot() {
         return;
     }
-    let words = bounds.map_or([0; 3], |b| [b.low.0, b.high.0 + 1, b.settled]);
+    let (bounds, duty) = state::with(|t| (t.bounds, t.duty));
+    let high = if duty == Duty::Stamps {
+        bounds.high.0 + 1
+    } else {
+        0
+    };
+    let words = [bounds.low.0, high, bounds.settled];
     for (place, word) in channel::slot().snapshot_bounds.iter().zip(words) {
         place.store(word, Ordering::SeqCst);
     }
@@ -67,8 +74,7 @@ fn publish(bounds: Option<SnapshotBounds>) {
 
 /// Lets a parallel worker stamp what it reads, if its leader does.
 pub(super) fn join_leader() {
-    let words = &shmem::shared().slot(leader_slot()).snapshot_bounds;
-    let [low, high, settled] = words.each_ref().map(|word| word.load(Ordering::SeqCst));
+    let [low, high, settled] = published(shmem::shared().slot(leader_slot()));
     if let Some(high) = high.checked_sub(1).map(Gid) {
         let low = Gid(low);
         begin_reads(Some(SnapshotBounds { low, high, settled }));
@@ -78,6 +84,18 @@ pub(super) fn join_leader() {
 /// Called before the transaction imports a snapshot that shows exactly this GID.
 pub fn will_import(gid: Gid) {
     state::with(|t| (t.bounds.low, t.bounds.high) = (gid, gid));
+}
+
+/// Called before it imports that of a process of this server. PostgreSQL checks afterwards that the
+/// exporter's transaction is SERIALIZABLE and still runs, so the words are those of its snapshot.
+pub fn will_import_from(exporter: &ProcSlot) {
+    let [low, high, settled] = published(exporter);
+    let (low, high) = (Gid(low), Gid(high.saturating_sub(1)));
+    state::with(|t| t.bounds = SnapshotBounds { low, high, settled });
+}
+
+fn published(slot: &ProcSlot) -> [u64; 3] {
+    (slot.snapshot_bounds.each_ref()).map(|word| word.load(Ordering::SeqCst))
 }
 
 /// Called when it has imported a snapshot, which may be of any age.
@@ -90,6 +108,8 @@ pub(super) fn import() {
     let stamps = shmem::shared().stamps();
     if stamps.is_needed() || stamps.is_noted(None, bounds) {
         begin_reads(Some(bounds));
+    } else {
+        publish();
     }
 }
 
@@ -99,7 +119,7 @@ pub fn raise_snapshot(high: Gid) {
     let bounds = SnapshotBounds { high, ..bounds };
     if duty == Duty::Stamps {
         state::with(|t| t.bounds = bounds);
-        publish(Some(bounds));
+        publish();
     } else if snapshot != Snapshot::Other && shmem::shared().stamps().is_needed() {
         begin_reads(Some(bounds));
     }
@@ -108,6 +128,7 @@ pub fn raise_snapshot(high: Gid) {
 /// Notes that no late writer can be in the way of the transaction's snapshot.
 pub fn set_safe(snapshot: SnapshotBounds) {
     state::with(|t| (t.bounds, t.duty) = (snapshot, Duty::Done));
+    publish();
 }
 
 /// The snapshot of [`set_safe`].
@@ -155,8 +176,8 @@ pub fn is_plain() -> bool {
 
 /// Stops recording when the transaction ends.
 pub(super) fn transaction_ended() {
-    if state::with(|t| t.duty) == Duty::Stamps {
-        publish(None);
+    if state::with(|t| std::mem::replace(&mut t.duty, Duty::None)) == Duty::Stamps {
+        publish();
     }
     backend::set_reads(false, false);
     backend::set_unread(0);

@@ -17,6 +17,7 @@ use crate::process::{channel, membership};
 use crate::worker::{barrier, fresh, readers};
 use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
+use pgr_core::shmem::ProcSlot;
 use pgr_core::shmem::exports::{Export, Message, Name};
 use pgr_core::writeset::table_mode::ROW_EXCLUSIVE;
 use std::cell::{Cell, RefCell};
@@ -202,6 +203,12 @@ pub fn end() {
     snapshots::set_remote(false);
 }
 
+/// The process that has written a snapshot's file, whose name begins with its number.
+fn exporter(file: &str) -> Option<&'static ProcSlot> {
+    let number = usize::from_str_radix(file.split('-').next()?, 16).ok()?;
+    shmem::shared().slots().get(number)
+}
+
 /// This server's file of the snapshot with a name. If there is no such file, PostgreSQL says so.
 pub fn file(text: &str) -> Result<String> {
     let Some(Name { file, member, gid }) = Name::parse(text).filter(|_| has_group()) else {
@@ -209,6 +216,8 @@ pub fn file(text: &str) -> Result<String> {
     };
     if gid != Gid::ZERO {
         serializable::will_import(shown_by(gid));
+    } else if let Some(exporter) = exporter(file) {
+        serializable::will_import_from(exporter);
     }
     if member == shmem::group().me() {
         return Ok(file.to_owned());

@@ -2,10 +2,11 @@
 
 use crate::capture::read;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
-use crate::pg::relation::{Handle, Tuple, index_form};
+use crate::pg::relation::{Handle, Tuple, index_form, oid};
 use crate::pg::search::{IndexScan, ScanKeys};
 use crate::pg::sys;
 use crate::worker::readers;
+use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::c_int;
 
 /// Reads of the current transaction are recorded.
@@ -31,16 +32,33 @@ extern "C" fn pgr_do_keeps_snapshot(retakes: u32) -> bool {
     boundary(|| readers::snapshot_taken(retakes))
 }
 
-/// Records a read, and checks it against late writers.
-fn checked(record: impl FnOnce() -> Result<()>) {
-    boundary(|| record().and_then(|()| readers::check()));
+/// Records a read of a table, and checks it against late writers. Lookups in catalogs come from
+/// anywhere, so they must neither wait nor fail.
+fn checked(table: u32, record: impl FnOnce() -> Result<()>) {
+    if table >= FIRST_NORMAL_OID {
+        boundary(|| record().and_then(|()| readers::check()));
+    }
+}
+
+fn table_of(scan: IndexScan) -> u32 {
+    index_form(scan.index()).indrelid
+}
+
+/// The same for a step of a scan, which says whether it has recorded anything.
+fn checked_if(scan: IndexScan, has_recorded: impl FnOnce() -> bool) {
+    if table_of(scan) >= FIRST_NORMAL_OID {
+        boundary(|| match has_recorded() {
+            true => readers::check(),
+            false => Ok(()),
+        });
+    }
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_read_table(rel: sys::Relation) {
     // SAFETY: the relation is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
-    checked(|| read::table(rel));
+    checked(oid(rel), || read::table(rel));
 }
 
 #[unsafe(no_mangle)]
@@ -53,7 +71,7 @@ unsafe extern "C" fn pgr_do_read_row(
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
     // SAFETY: null, or the scan that has found the row.
     let scan = (!scan.is_null()).then(|| unsafe { IndexScan::from_raw(scan) });
-    checked(|| read::row(rel, tuple, scan));
+    checked(oid(rel), || read::row(rel, tuple, scan));
 }
 
 #[unsafe(no_mangle)]
@@ -71,27 +89,21 @@ unsafe extern "C" fn pgr_do_read_index(
 ) {
     // SAFETY: during this call, the scan exists and its keys stay in place.
     let (scan, keys) = unsafe { (IndexScan::from_raw(scan), ScanKeys::from_raw(keys, nkeys)) };
-    checked(|| read::index(scan, keys));
+    checked(table_of(scan), || read::index(scan, keys));
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_read_step(scan: sys::IndexScanDesc, is_forward: bool, found: bool) {
     // SAFETY: the scan exists during this call.
     let scan = unsafe { IndexScan::from_raw(scan) };
-    boundary(|| match read::step(scan, is_forward, found) {
-        true => readers::check(),
-        false => Ok(()),
-    });
+    checked_if(scan, || read::step(scan, is_forward, found));
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_read_end(scan: sys::IndexScanDesc) {
     // SAFETY: the scan exists during this call.
     let scan = unsafe { IndexScan::from_raw(scan) };
-    boundary(|| match read::end_scan(scan) {
-        true => readers::check(),
-        false => Ok(()),
-    });
+    checked_if(scan, || read::end_scan(scan));
 }
 
 #[unsafe(no_mangle)]
@@ -102,9 +114,9 @@ unsafe extern "C" fn pgr_do_read_duplicate(
     values: *const sys::Datum,
     nulls: *const bool,
 ) {
-    checked(|| {
-        // SAFETY: both relations are open during this call.
-        let (rel, index) = unsafe { (Handle::from_raw(rel), Handle::from_raw(index)) };
+    // SAFETY: both relations are open during this call.
+    let (rel, index) = unsafe { (Handle::from_raw(rel), Handle::from_raw(index)) };
+    checked(oid(rel), || {
         let n = index_form(index).indnkeyatts as usize;
         // SAFETY: an index entry has a value and a null flag for each key column.
         let (values, nulls) = unsafe {

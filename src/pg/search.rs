@@ -104,11 +104,11 @@ pub fn searched<'a>(index: Handle, keys: ScanKeys) -> Result<Option<ScanConditio
     }))
 }
 
-/// Whether the index is newer than the transaction's snapshot.
-pub fn is_index_newer(index: Handle) -> Result<bool> {
-    // SAFETY: an open index.
+/// Whether the indexes or constraints of a table have changed since the transaction's snapshot.
+pub fn is_reshaped(table: u32) -> Result<bool> {
+    // SAFETY: a place for the answer.
     guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_is_index_newer(index.raw(), out, e)
+        sys::pgr_shim_is_reshaped(table, out, e)
     })
 }
 

@@ -101,7 +101,7 @@ pub enum Command {
         listen: Option<String>,
         #[command(flatten)]
         server: NewServer,
-        /// The new member has no vote, and never slows a commit
+        /// The new member has no vote, and ordinary commits don't wait for it
         #[arg(long, requires = "from")]
         no_vote: bool,
     },

@@ -11,6 +11,9 @@ const TABLES: &str = r#"
     CREATE INDEX ON doc (u); CREATE INDEX ON doc (price DESC NULLS LAST); CREATE INDEX ON doc (at);
     CREATE INDEX ON doc USING gin (j); CREATE INDEX ON doc USING gin (p jsonb_path_ops, tags);
     CREATE INDEX ON doc USING gin (to_tsvector('simple', body));
+    CREATE TABLE pair (id int4 PRIMARY KEY, q int4, at int4, x int4[], y int4[], z int8[], w text);
+    INSERT INTO pair (id, q, at) SELECT i, i % 2, 1000 * i FROM generate_series(10, 99) i;
+    CREATE INDEX ON pair (q, at NULLS FIRST); CREATE INDEX ON pair USING gin (x, y, (ARRAY[w::bpchar]));
     CREATE TABLE other (id int4 PRIMARY KEY, v int8 NOT NULL); INSERT INTO other VALUES (1, 0);"#;
 
 const LOW: &str = "'10000000-0000-0000-0000-000000000000'";
@@ -99,4 +102,43 @@ fn a_search_conflicts_with_what_it_could_have_found_and_little_else() {
     let turned = format!("{cursor}; FETCH BACKWARD 1 c");
     assert!(fails_after(&group, &turned, &insert(10_020)));
     group.assert_identical();
+}
+
+#[test]
+fn a_search_by_two_columns_conflicts_with_a_change_of_either() {
+    let group = group("narrow-pairs", 2, TABLES);
+    let reset = "DELETE FROM pair WHERE id = 1;
+        INSERT INTO pair VALUES (1, 1, 50500, '{1}', '{1}', NULL, 'a')";
+    let queue = "q = 1 ORDER BY at NULLS FIRST LIMIT 1";
+    // Member 2 learns how the table is searched.
+    fails_after(&group, "SELECT FROM pair WHERE x @> '{7}'", reset);
+    for (search, change, fails) in [
+        ("x @> '{1}' AND y @> '{99}'", "y = '{99}'", true),
+        ("x @> '{99}' AND y @> '{1}'", "x = '{99}'", true),
+        ("x @> '{1}' AND ARRAY[w::bpchar] @> '{b}'", "w = 'b'", true),
+        ("x @> '{2}' AND y @> '{99}'", "y = '{98}'", false),
+        ("x @> '{1}' AND y @> '{99}'", "z = '{99}'", false),
+        (queue, "at = 5", true),
+        (queue, "at = NULL", true),
+        (queue, "at = 900000", false),
+        (queue, "q = 0, at = NULL", false),
+        (
+            "q = 1 ORDER BY at DESC NULLS LAST LIMIT 1",
+            "at = 900000",
+            true,
+        ),
+        (
+            "q = 1 ORDER BY at DESC NULLS LAST LIMIT 1",
+            "at = NULL",
+            false,
+        ),
+        ("q = 1", "at = NULL", true),
+        ("q = 1 AND at IS NULL LIMIT 1", "at = NULL", true),
+    ] {
+        group.execute(2, reset);
+        let search = format!("SELECT id FROM pair WHERE {search}");
+        let change = format!("UPDATE pair SET {change} WHERE id = 1");
+        let has_failed = fails_after(&group, &search, &change);
+        assert_eq!(has_failed, fails, "{search}; {change}");
+    }
 }

@@ -1126,7 +1126,7 @@ fn versions_and_kinds_that_are_unknown_are_named() {
     let keys_bytes = HEADER_BYTES - 1;
     let no_flag = fixed(&|b| {
         b[22] |= 128;
-        b.splice(23..23, [128, 4]);
+        b.splice(23..23, [128, 8]);
     });
     assert_eq!(no_flag, DecodeError::Header);
     assert_eq!(fixed(&|b| b[keys_bytes - 1] = 0), DecodeError::Header);

@@ -108,8 +108,8 @@ pub struct ProcSlot {
     pub no_room_ticket: AtomicU64,
     /// Ticket of the last transaction that was a late writer. Written by the coordinator.
     pub late_ticket: AtomicU64,
-    /// For parallel workers: the `SnapshotBounds` of a transaction that stamps what it reads. The
-    /// second is one more than `high`, and 0 for any other transaction. Written by the process.
+    /// For parallel workers and importers: the `SnapshotBounds` of a SERIALIZABLE transaction. The
+    /// second is one more than `high` if it stamps what it reads, else 0. Written by the process.
     pub snapshot_bounds: [AtomicU64; 3],
     /// Number of the database of the fragments that the process sends.
     pub database: AtomicU32,

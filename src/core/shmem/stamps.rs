@@ -186,7 +186,8 @@ impl<'a> Stamps<'a> {
         (1..=gid.0 + 1).contains(&self.head.named_after.load(SeqCst))
     }
 
-    /// Makes [`Stamps::are_all_named_after`] true from this GID on, unless it is from an earlier one.
+    /// Makes [`Stamps::are_all_named_after`] true from this GID on, unless it is from an earlier
+    /// one.
     pub fn name_all_after(self, gid: Gid) {
         let _ = (self.head.named_after).compare_exchange(0, gid.0 + 1, SeqCst, SeqCst);
     }

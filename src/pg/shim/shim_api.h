@@ -600,7 +600,7 @@ extern int	pgr_shim_index_search_values(Relation index, ScanKey keys, int nkeys,
 										 ErrorData **edata);
 extern int	pgr_shim_is_newer(Relation rel, const ItemPointerData *tid, bool *out,
 							  ErrorData **edata);
-extern int	pgr_shim_is_index_newer(Relation index, bool *out, ErrorData **edata);
+extern int	pgr_shim_is_reshaped(Oid table, bool *out, ErrorData **edata);
 extern int	pgr_shim_index_bytes_type(Relation index, int column, Oid *out, ErrorData **edata);
 extern int	pgr_shim_sort_bytes(Oid type, Datum value, const void **bytes, Size *length,
 								ErrorData **edata);

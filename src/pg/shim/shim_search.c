@@ -10,15 +10,20 @@
 #include "access/hash.h"
 #include "access/skey.h"
 #include "access/stratnum.h"
+#include "access/table.h"
 #include "access/tableam.h"
 #include "access/transam.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_collation.h"
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_index.h"
 #include "catalog/pg_opfamily.h"
 #include "catalog/pg_type.h"
+#include "lib/stringinfo.h"
 #include "port/pg_bswap.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/jsonb.h"
 #include "utils/lsyscache.h"
 #include "utils/pg_locale.h"
@@ -325,22 +330,64 @@ pgr_shim_is_newer(Relation rel, const ItemPointerData *tid, bool *out,
 	GUARD(*out = is_newer(rel, *tid));
 }
 
+/* Where the rows about a table lie in a catalog, as a snapshot shows them. */
+static StringInfoData
+places_of_rows(Oid catalog, Oid index, AttrNumber column, Oid table, Snapshot snapshot)
+{
+	Relation	rel = table_open(catalog, AccessShareLock);
+	StringInfoData places;
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple	row;
+
+	initStringInfo(&places);
+	ScanKeyInit(&key, column, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(table));
+	scan = systable_beginscan(rel, index, true, snapshot, 1, &key);
+	while ((row = systable_getnext(scan)) != NULL)
+		appendBinaryStringInfo(&places, &row->t_self, sizeof(ItemPointerData));
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+	return places;
+}
+
+static bool
+has_other_rows(Oid catalog, Oid index, AttrNumber column, Oid table, Snapshot snapshot)
+{
+	StringInfoData then = places_of_rows(catalog, index, column, table, snapshot);
+	StringInfoData now = places_of_rows(catalog, index, column, table, NULL);
+	bool		differ = then.len != now.len || memcmp(then.data, now.data, now.len) != 0;
+
+	pfree(then.data);
+	pfree(now.data);
+	return differ;
+}
+
 /*
- * Was the index made or changed after the transaction's snapshot?  Writers in
- * between have no keys for its entries then.
+ * Have the indexes or constraints of a table changed since the transaction
+ * took its snapshot?  Its own changes count.
  */
 static bool
-is_index_newer(Relation index)
+is_reshaped(Oid table)
 {
-	TransactionId xmin = HeapTupleHeaderGetXmin(index->rd_indextuple->t_data);
+	SnapshotData first = *GetTransactionSnapshot();
+	Snapshot	snapshot;
+	bool		differ;
 
-	return XidInMVCCSnapshot(xmin, GetTransactionSnapshot());
+	first.curcid = FirstCommandId;
+	first.copied = false;		/* so that it is copied, not counted in place */
+	snapshot = RegisterSnapshot(&first);
+	differ = has_other_rows(IndexRelationId, IndexIndrelidIndexId,
+							Anum_pg_index_indrelid, table, snapshot) ||
+		has_other_rows(ConstraintRelationId, ConstraintRelidTypidNameIndexId,
+					   Anum_pg_constraint_conrelid, table, snapshot);
+	UnregisterSnapshot(snapshot);
+	return differ;
 }
 
 int
-pgr_shim_is_index_newer(Relation index, bool *out, ErrorData **edata)
+pgr_shim_is_reshaped(Oid table, bool *out, ErrorData **edata)
 {
-	GUARD(*out = is_index_newer(index));
+	GUARD(*out = is_reshaped(table));
 }
 
 /* ---------------- values that are sorted like bytes ---------------- */

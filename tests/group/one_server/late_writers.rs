@@ -255,6 +255,83 @@ fn an_index_that_comes_or_goes_hides_no_conflict() {
 }
 
 #[test]
+fn a_row_is_the_same_under_a_new_identity() {
+    let group = group("late-identity");
+    let indexed = "SET enable_seqscan = off";
+    let by_b = "ALTER TABLE r REPLICA IDENTITY USING INDEX r_b";
+    let keyed = "ALTER TABLE r ADD PRIMARY KEY (a)";
+    let replaced = "ALTER TABLE r DROP CONSTRAINT r_pkey, ADD PRIMARY KEY (b)";
+    for (before, change) in [
+        ("", keyed),
+        (keyed, by_b),
+        (keyed, replaced),
+        (&format!("{keyed}; {by_b}"), "DROP INDEX r_b"),
+        (
+            &format!("{keyed}; {by_b}"),
+            "ALTER TABLE r REPLICA IDENTITY DEFAULT",
+        ),
+    ] {
+        group.execute(
+            1,
+            &format!(
+                "DROP TABLE IF EXISTS r; CREATE TABLE r (a int4 NOT NULL, b int4 NOT NULL, c int4, v int4);
+                CREATE UNIQUE INDEX r_b ON r (b); CREATE INDEX ON r (c);
+                INSERT INTO r VALUES (1, 2, 3, 0); {before}"
+            ),
+        );
+        let mut writer = session(&group, 1, &format!("{BEGIN}; SELECT sum(v) FROM t"));
+        group.execute(2, CHANGE);
+        let mut reader = session(&group, 3, &format!("{indexed}; {READ_ONLY}; SELECT 1"));
+        run(&mut writer, "UPDATE r SET v = 1; COMMIT");
+        group.execute(2, change);
+        let outcome = reader.batch_execute("SELECT v FROM r WHERE c = 3");
+        assert_eq!(code(&outcome), "40001", "{before}; {change}");
+    }
+}
+
+#[test]
+fn an_index_of_the_transaction_itself_hides_no_conflict() {
+    let group = three(
+        "late-own",
+        &format!("{TABLE} {LOG} CREATE TABLE bare (v int8)"),
+    );
+    // The lock gives it an id, which another commit puts below the end of its snapshot.
+    let mut builder = session(&group, 1, &format!("{BEGIN}; LOCK log"));
+    group.execute(1, CHANGE);
+    run(&mut builder, "SELECT 1");
+    let skew = "SELECT FROM t WHERE id = 1; INSERT INTO bare VALUES (5)";
+    group.execute(2, &format!("{BEGIN}; {skew}; COMMIT"));
+    let outcome = builder.batch_execute(
+        "CREATE INDEX ON bare (v); SET LOCAL enable_seqscan = off; SELECT FROM bare WHERE v = 5;
+        UPDATE t SET v = 1 WHERE id = 1; COMMIT",
+    );
+    assert_eq!(code(&outcome), "40001");
+}
+
+#[test]
+fn a_snapshot_that_only_its_member_has_meets_only_the_late_writers_that_it_does_not_show() {
+    let group = group("late-own-import");
+    let export = |begin: &str| {
+        let mut exporter = session(&group, 3, &format!("{begin}; SELECT FROM t"));
+        group.execute(2, CHANGE);
+        let name = exporter.query_one("SELECT pg_export_snapshot()", &[]);
+        let name: String = name.expect("an export").get(0);
+        assert!(name.ends_with("-0"), "{name}");
+        let import = format!("{READ_ONLY}; SET TRANSACTION SNAPSHOT '{name}'; {LOOK}; COMMIT");
+        (exporter, import)
+    };
+    run(&mut late(&group), "COMMIT");
+    for begin in [READ_ONLY, &format!("{READ_ONLY} DEFERRABLE")] {
+        let (_exporter, import) = export(begin);
+        group.execute(3, &import);
+    }
+    let mut writer = late(&group);
+    let (_exporter, import) = export(READ_ONLY);
+    run(&mut writer, "COMMIT");
+    fails(&mut group.client(3), &import, "40001");
+}
+
+#[test]
 fn a_member_that_is_down_holds_up_only_the_late_writers_that_it_may_have_met() {
     let group = group("late-absent");
     group.allow_lost_locks();

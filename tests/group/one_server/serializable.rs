@@ -1,5 +1,5 @@
-//! SERIALIZABLE transactions fail only for each other. With the defaults of release 0.5.0, every late
-//! writer fails, but not for ever.
+//! SERIALIZABLE transactions fail only for each other. With the defaults of release 0.5.0, every
+//! late writer fails, but not for ever.
 
 use super::{TABLE, Waiting, code, fails, number, run, session, whole};
 use pgr_core::limits::LOSSES_BEFORE_LOCKS;
