@@ -21,7 +21,7 @@ const HARMLESS: &str = "
     SELECT pg_stat_force_next_flush()";
 
 /// What the query must say, and the statements that give it the reason.
-const FINDINGS: [(&str, &str); 11] = [
+const FINDINGS: [(&str, &str); 12] = [
     (
         "refused|columnar|access method",
         "CREATE FUNCTION handler(internal) RETURNS table_am_handler
@@ -36,6 +36,10 @@ const FINDINGS: [(&str, &str); 11] = [
     (
         "differs|referrer|unlogged\nrefused|referrer|unlogged with a permanent parent",
         "CREATE UNLOGGED TABLE referrer (id int4 REFERENCES parent)",
+    ),
+    (
+        "differs|numbers|unlogged",
+        "CREATE UNLOGGED SEQUENCE numbers",
     ),
     (
         "refused|parent|trigger with transition tables",
