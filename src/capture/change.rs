@@ -7,7 +7,7 @@ use super::row_keys::{KeyOf, evaluate, lock_keys, unique_key, unique_values};
 use super::scratch::{Scratch, whole, with_scratch};
 use super::transaction::{self, KeyUse};
 use super::{
-    catalog_locks, entries, frozen, roles, row_hashes, row_locks, schema, serializable,
+    catalog_locks, entries, frozen, roles, row_hashes, row_locks, schema, serializable, state,
     subscription, table_lock, trigger,
 };
 use crate::pg::guard::{PgError, Result, internal};
@@ -95,6 +95,7 @@ fn begin(rel: Handle, new: bool) -> Result<Option<Rc<Relation>>> {
         table_lock::writes(relation.oid, how)?;
         for row_type in &relation.row_types {
             table_lock::held(*row_type, ACCESS_SHARE)?;
+            state::with(|t| t.has_unstable_keys = true);
         }
         if relation.exclusive {
             let mode = LockMode::Update;

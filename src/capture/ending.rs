@@ -18,5 +18,5 @@ pub fn subtransaction_aborted(ended: u32) {
     frozen::subtransaction_aborted();
     scope::subtransaction_aborted(ended);
     unlogged::forget(ended);
-    serializable::subtransaction_aborted();
+    serializable::subtransaction_aborted(ended);
 }

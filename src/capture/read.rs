@@ -58,7 +58,7 @@ pub fn begin(imported: bool) -> Result<bool> {
 pub fn table(rel: Handle) -> Result<()> {
     let oid = pg_relation::oid(rel);
     if is_known(oid) {
-        return Ok(());
+        return note_check(oid, || relation::lookup(rel));
     }
     let relation = relation::lookup(rel)?;
     if relation.kind == Kind::Replicated {
@@ -100,8 +100,9 @@ pub fn row(rel: Handle, row: Tuple, scan: Option<IndexScan>) -> Result<()> {
 pub fn index(scan: IndexScan, keys: ScanKeys) -> Result<()> {
     end_scan(scan);
     let index = scan.index();
-    if is_known(pg_relation::index_form(index).indrelid) {
-        return Ok(());
+    let table = pg_relation::index_form(index).indrelid;
+    if is_known(table) {
+        return note_check(table, || of_index(index));
     }
     let relation = of_index(index)?;
     if !is_read_by_keys(&relation)? {
@@ -109,7 +110,8 @@ pub fn index(scan: IndexScan, keys: ScanKeys) -> Result<()> {
     }
     let may_narrow = serializable::may_narrow();
     let (all, window) = with_scratch(|_| search::sought(&relation, index, keys, may_narrow))?;
-    match window.filter(|_| scan.is_stepwise()) {
+    // A parallel worker may end by an error that its leader survives.
+    match window.filter(|_| scan.is_stepwise() && leader_slot() == shmem::my_slot()) {
         Some(window) => put_scan(OpenScan {
             scan,
             relation,
@@ -228,13 +230,28 @@ fn is_known(oid: u32) -> bool {
         || with(|reads| reads.has_whole(oid)) != Some(false)
 }
 
-/// Whether a read of a relation must be recorded by keys. Writers that the snapshot does not show
-/// had other keys if its indexes or its identity are newer, so it then counts as read as a whole.
+/// Notes a search of a table, if it is the check of a foreign key that a rollback may undo.
+fn note_check(table: u32, lookup: impl FnOnce() -> Result<Rc<Relation>>) -> Result<()> {
+    let checker = transaction::current_subtransaction();
+    if table == backend::unread() && checker != 1 && lookup()?.kind == Kind::Replicated {
+        state::with(|t| {
+            let highest = t.unread.entry(table).or_default();
+            *highest = checker.max(*highest);
+        });
+    }
+    Ok(())
+}
+
+/// Whether a read of a relation must be recorded by keys. It counts as read as a whole if writers
+/// may have other keys: because its indexes or its identity are newer than the snapshot, or because
+/// its keys change with a composite type.
 fn is_read_by_keys(relation: &Relation) -> Result<bool> {
     if relation.kind != Kind::Replicated {
         return Ok(false);
     }
-    if !relation.is_in_snapshots.get() && pg_search::is_reshaped(relation.oid)? {
+    if !relation.row_types.is_empty()
+        || !relation.is_in_snapshots.get() && pg_search::is_reshaped(relation.oid)?
+    {
         add(relation, &[], LockMode::Share);
         return Ok(false);
     }

@@ -11,6 +11,7 @@ use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
 use pgr_core::shmem::ProcSlot;
 use pgr_core::shmem::stamps::SnapshotBounds;
+use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::read_set::ReadSet;
 use std::sync::atomic::Ordering;
 
@@ -152,7 +153,7 @@ pub fn stamped() {
 /// Whether the transaction may pass although its reads are outdated.
 pub fn may_be_late() -> bool {
     is_tracked()
-        && state::with(|t| t.duty) == Duty::Stamps
+        && state::with(|t| t.duty == Duty::Stamps && !t.has_unstable_keys)
         && shmem::lock_state().mode().passes_late_writers()
 }
 
@@ -189,9 +190,17 @@ pub(super) fn ignore() {
 }
 
 /// Ends any foreign-key check that was under way when a subtransaction was rolled back. Its reads
-/// stay recorded, because the client has seen them.
-pub fn subtransaction_aborted() {
+/// stay recorded, because the client has seen them. The locks that have stood for the reads of its
+/// checks go, so their tables count as read.
+pub fn subtransaction_aborted(ended: u32) {
     backend::set_unread(0);
+    state::with(|t| {
+        for (table, _) in t.unread.extract_if(.., |_, checker| *checker >= ended) {
+            if let Some(reads) = &mut t.reads {
+                reads.whole(table, KeyHash::new(table, What::Relation).finish());
+            }
+        }
+    });
 }
 
 /// Returns [`keys`], and forgets them.

@@ -8,6 +8,7 @@ use pgr_core::shmem::row_hashes::{GROUPS, Sums};
 use pgr_core::shmem::stamps::SnapshotBounds;
 use pgr_core::writeset::read_set::ReadSet;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 
 /// What the last message of the changeset says about frozen rows.
@@ -50,6 +51,10 @@ pub(super) struct Transaction {
     pub reads: Option<ReadSet>,
     /// Its scans that are not in `reads` yet.
     pub scans: Vec<OpenScan>,
+    /// For each table in which a subtransaction has checked a foreign key, the highest such one.
+    pub unread: BTreeMap<u32, u32>,
+    /// Whether it has written a table whose keys can change with a type.
+    pub has_unstable_keys: bool,
     /// What is known of its snapshot. Before it has one, that of a snapshot at this moment.
     pub bounds: SnapshotBounds,
     /// What it must do about late writers.
@@ -74,6 +79,8 @@ impl Transaction {
         snapshot: Snapshot::Other,
         reads: None,
         scans: Vec::new(),
+        unread: BTreeMap::new(),
+        has_unstable_keys: false,
         bounds: SnapshotBounds {
             low: Gid::ZERO,
             high: Gid::ZERO,

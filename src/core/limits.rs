@@ -119,6 +119,8 @@ pub const STAMP_KEY_CELLS: usize = 128 << 10;
 pub const STAMP_RELATION_CELLS: usize = 65521;
 /// Keys of late writers that a member remembers. Of older ones it knows only the relations.
 pub const LATE_KEYS_MAX: usize = 256 << 10;
+/// Tables whose last change of keys is known. Searches that are older than these count as whole.
+pub const RESHAPES_MAX: usize = 4096;
 /// A late writer fails if the question about it stays open for so long.
 pub const QUESTION_TICKS: u32 = 100;
 /// Exported snapshots that the members can share at a time. Each takes a process on every member.

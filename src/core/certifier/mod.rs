@@ -12,6 +12,7 @@ pub mod questions;
 #[cfg(test)]
 mod reference;
 mod reservation;
+pub mod reshapes;
 mod summary;
 #[cfg(test)]
 mod tests;

@@ -147,7 +147,7 @@ impl Coordinator {
     }
 
     /// Handles a changeset that has passed, and has `used` these keys; `None` stands for all.
-    /// `late` is what it has written, if it is late.
+    /// `late` is what it has written if it is late, and the tables that it has reshaped.
     pub(super) fn overtake(
         &mut self,
         gid: Gid,

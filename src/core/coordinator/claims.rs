@@ -94,9 +94,10 @@ impl Replicated {
         let verdict = self.certify((&header, step), keys.clone(), digest_gids)?;
         // A prepared transaction keeps no lock on a table that it has only read.
         let may_reshape = header.flags & FLAG_SCHEMA != 0 && self.has_rules();
-        if may_reshape && matches!(verdict, Verdict::Pass { .. }) {
+        if may_reshape && let Verdict::Pass { gid, .. } = verdict {
             for whole in reshaped(header.database_number(), keys) {
                 self.pins.widen_reads(whole);
+                self.reshapes.note(whole, gid);
             }
         }
         if let Verdict::Pass { gid, .. } = verdict

@@ -24,7 +24,7 @@ use crate::ids::{Gid, MessageId};
 use crate::locks::directory::Claim;
 use crate::mode::Release;
 use crate::writeset::database::{DATABASES, concerns_logins, existence, scoped};
-use crate::writeset::footprint::is_read;
+use crate::writeset::footprint::{is_read, reshaped};
 use crate::writeset::key::KEY_READ;
 use crate::writeset::read_set::searched;
 use bytes::Bytes;
@@ -278,7 +278,15 @@ impl Coordinator {
             ((database != 0 || header.flags & FLAG_STRICT != 0) && !detached && !is_promised)
                 .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
         let keys = changeset.keys().map(scoped(database)).chain(exists);
-        let used = self.replicated.used((header, step), keys.clone());
+        let widened = match header.isolation {
+            ISOLATION_SERIALIZABLE => self.replicated.reshapes.widened(database, keys.clone()),
+            _ => Vec::new(),
+        };
+        let all = keys.clone().chain(widened.iter().copied());
+        let used = self.replicated.used((header, step), all);
+        // Pins were widened at the schema change, and what they have promised must pass.
+        let is_pinned = !widened.is_empty() && self.replicated.pins.is_held(header, step);
+        let keys = keys.chain(widened.iter().copied().filter(move |_| !is_pinned));
         let checked = keys.clone().filter(|key| late.is_none() || !is_read(key));
         let digest_gids = self.config.parameters.digest_gids;
         let verdict = (self.replicated).judge((header, step), claim, checked, digest_gids);
@@ -290,8 +298,11 @@ impl Coordinator {
         }
         match (verdict.map_err(Outcome::Refused)?, claim) {
             (Verdict::Pass { gid, depends_on }, _) => {
-                let written = late.map(|late| late.footprint.written);
-                self.overtake(gid, used, &written.unwrap_or_default(), out);
+                let mut written = late.map_or(Vec::new(), |late| late.footprint.written);
+                if header.flags & FLAG_SCHEMA != 0 {
+                    written.extend(reshaped(database, keys));
+                }
+                self.overtake(gid, used, &written, out);
                 Ok(Judged::Passed(gid, depends_on, fragments))
             }
             (Verdict::Reserved { relation, member }, _) => {

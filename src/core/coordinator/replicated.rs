@@ -7,6 +7,7 @@ use super::message::{DigestPoint, Relations, Report, Role};
 use super::open_transactions::{Bounds, FragmentPosition, Fragments, Open, OpenStats};
 use crate::certifier::pins::{PinStep, Pins, Refusal};
 use crate::certifier::questions::Questions;
+use crate::certifier::reshapes::Reshapes;
 use crate::certifier::{self, Certifier, Reservations, Source, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
@@ -33,6 +34,8 @@ const WITH_CATALOGS: u32 = 0x400;
 const WITH_RULES: u32 = 0x800;
 /// Added once late writers have been able to pass. The questions follow the open transactions.
 const WITH_QUESTIONS: u32 = 0x1000;
+/// Added once a table has got other keys. These changes follow the questions.
+const WITH_RESHAPES: u32 = 0x2000;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -63,6 +66,8 @@ pub struct Replicated {
     pub pins: Pins,
     /// The questions about late writers.
     pub questions: Questions,
+    /// When tables have got other keys.
+    pub reshapes: Reshapes,
     /// Time of the last commit with [`FLAG_RISING_TIME`]; 0 if there is none.
     last_time: i64,
     /// The last commit for which others have waited in the tables of users, but not in catalogs.
@@ -101,6 +106,7 @@ impl Replicated {
             directory: Directory::default(),
             pins: Pins::default(),
             questions: Questions::default(),
+            reshapes: Reshapes::default(),
             last_time: 0,
             catalogs_uncovered: Gid::ZERO,
         }
@@ -400,7 +406,8 @@ impl Replicated {
             | flag(has_time, WITH_TIME)
             | flag(has_catalogs, WITH_CATALOGS)
             | flag(self.has_rules, WITH_RULES)
-            | flag(!self.questions.is_unused(), WITH_QUESTIONS);
+            | flag(!self.questions.is_unused(), WITH_QUESTIONS)
+            | flag(!self.reshapes.is_unused(), WITH_RESHAPES);
         (version | parts).put(&mut out);
         if has_pins {
             self.pins.put(&mut out);
@@ -417,6 +424,9 @@ impl Replicated {
         }
         if !self.questions.is_unused() {
             self.questions.put(&mut out);
+        }
+        if !self.reshapes.is_unused() {
+            self.reshapes.put(&mut out);
         }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
@@ -486,7 +496,12 @@ impl Replicated {
             Some(_) => Questions::get(from).ok_or_else(damaged)?,
             None => Questions::default(),
         };
-        let parts = WITH_PINS | WITH_TIME | WITH_CATALOGS | WITH_RULES | WITH_QUESTIONS;
+        let reshapes = match version.filter(|version| version & WITH_RESHAPES != 0) {
+            Some(_) => Reshapes::get(from).ok_or_else(damaged)?,
+            None => Reshapes::default(),
+        };
+        let parts =
+            WITH_PINS | WITH_TIME | WITH_CATALOGS | WITH_RULES | WITH_QUESTIONS | WITH_RESHAPES;
         match version.map(|version| version & !parts) {
             Some(VERSION) => {}
             Some(BETWEEN) => {
@@ -512,6 +527,7 @@ impl Replicated {
             open,
             pins,
             questions,
+            reshapes,
             last_time,
             catalogs_uncovered,
             ..replicated
@@ -575,6 +591,7 @@ impl Replicated {
                     directory,
                     pins: Pins::default(),
                     questions: Questions::default(),
+                    reshapes: Reshapes::default(),
                     last_time: 0,
                     catalogs_uncovered: Gid::ZERO,
                 })

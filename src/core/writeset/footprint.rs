@@ -8,8 +8,9 @@ use crate::codec::fields;
 use crate::ids::{FIRST_NORMAL_OID, Gid};
 use std::collections::BTreeSet;
 
-/// OID of `pg_index`.
-const INDEXES: u32 = 2610;
+/// OIDs of `pg_index` and `pg_constraint`. An index identifies rows once its columns are known to
+/// have no nulls.
+const KEY_CATALOGS: [u32; 2] = [2610, 2606];
 
 /// The use of a key. Two uses meet if they have the same hash, and their modes conflict.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -65,7 +66,8 @@ pub fn is_read(key: &Key) -> bool {
 /// The tables whose rows and index entries may have other keys after a changeset with these keys
 /// has changed the schema. Later writers then no longer meet the keys of earlier searches.
 pub fn reshaped(database: u32, keys: impl Iterator<Item = Key> + Clone) -> Vec<Access> {
-    let changes_index = |key: Key| key.relation == INDEXES && key.flags & KEY_LOCK_ONLY == 0;
+    let changes_index =
+        |key: Key| KEY_CATALOGS.contains(&key.relation) && key.flags & KEY_LOCK_ONLY == 0;
     let has_index = keys.clone().any(changes_index);
     // A concurrent DROP INDEX has no strong lock, and ANALYZE has the same one.
     let is_strong = |key: &Key| key.flags & KEY_RELATION != 0 && key.mode == LockMode::Update;

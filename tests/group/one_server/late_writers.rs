@@ -308,6 +308,87 @@ fn an_index_of_the_transaction_itself_hides_no_conflict() {
     assert_eq!(code(&outcome), "40001");
 }
 
+/// A table, a search of it, a schema change, and a write that the search would have found.
+const RESHAPES: [(&str, &str, &str, &str); 6] = [
+    (
+        "CREATE TABLE r (a int4); CREATE INDEX r_a ON r (a)",
+        "SAVEPOINT s; SELECT FROM r WHERE a = 7; ROLLBACK TO s",
+        "DROP INDEX r_a",
+        "INSERT INTO r VALUES (7)",
+    ),
+    (
+        "CREATE TABLE r (a int4 PRIMARY KEY, b int4 NOT NULL UNIQUE)",
+        "SAVEPOINT s; SELECT FROM r WHERE a = 7; ROLLBACK TO s",
+        "ALTER TABLE r REPLICA IDENTITY USING INDEX r_b_key",
+        "INSERT INTO r VALUES (7, 8)",
+    ),
+    (
+        "CREATE TABLE r (a int4 UNIQUE); ALTER TABLE r ADD CONSTRAINT n NOT NULL a NOT VALID;
+        ALTER TABLE r REPLICA IDENTITY USING INDEX r_a_key",
+        "SELECT FROM r WHERE a = 7",
+        "ALTER TABLE r VALIDATE CONSTRAINT n",
+        "INSERT INTO r VALUES (7)",
+    ),
+    (
+        "CREATE TYPE k AS (x int4); CREATE TABLE r (id k PRIMARY KEY, a int4, v int4);
+        CREATE INDEX ON r (a); INSERT INTO r VALUES (ROW(1), 7, 0)",
+        "SAVEPOINT s; SELECT FROM r WHERE a = 7; ROLLBACK TO s",
+        "ALTER TYPE k ADD ATTRIBUTE y int4",
+        "UPDATE r SET v = 1",
+    ),
+    // The check of a foreign key needs no schema change to lose its keys.
+    (
+        "CREATE TABLE r (a int4 PRIMARY KEY); CREATE TABLE c (a int4 REFERENCES r);
+        INSERT INTO r VALUES (7)",
+        "SAVEPOINT s; SAVEPOINT u; INSERT INTO c VALUES (7); RELEASE u; ROLLBACK TO s",
+        "SELECT",
+        "DELETE FROM r",
+    ),
+    (
+        "CREATE TABLE c (a int4 PRIMARY KEY); CREATE TABLE r (a int4 REFERENCES c);
+        INSERT INTO c VALUES (7)",
+        "SAVEPOINT s; DELETE FROM c; ROLLBACK TO s",
+        "SELECT",
+        "INSERT INTO r VALUES (7)",
+    ),
+];
+
+#[test]
+fn a_search_counts_although_its_keys_have_gone() {
+    let group = group("late-reshaped");
+    let begin = format!("SET enable_seqscan = off; {BEGIN}");
+    let clear = "DROP TABLE IF EXISTS r, c; DROP TYPE IF EXISTS k";
+    for (table, search, change, write) in RESHAPES {
+        for is_searcher_first in [true, false] {
+            group.execute(1, &format!("{clear}; {table}"));
+            let searcher = session(&group, 2, &format!("{begin}; {search}"));
+            group.execute(1, change);
+            let writer = session(&group, 3, &format!("{begin}; SELECT FROM t WHERE id = 1"));
+            let mut both = [
+                (searcher, "UPDATE t SET v = v + 1 WHERE id = 1"),
+                (writer, write),
+            ];
+            both.rotate_left(usize::from(!is_searcher_first));
+            let ends = both.map(|(mut own, sql)| own.batch_execute(&format!("{sql}; COMMIT")));
+            let codes = ends.each_ref().map(code);
+            assert_eq!(codes, ["00000", "40001"], "{search}; {change}");
+        }
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn a_parallel_worker_that_fails_has_read_its_rows() {
+    let group = group("late-worker");
+    let mut writer = late(&group);
+    let parallel = "SET LOCAL debug_parallel_query = on; SAVEPOINT s";
+    let mut reader = session(&group, 3, &format!("{READ_ONLY}; {parallel}"));
+    let least = "SELECT (id || 'x')::int4 FROM log ORDER BY id LIMIT 1";
+    fails(&mut reader, least, "22P02");
+    run(&mut reader, "ROLLBACK TO s; COMMIT");
+    fails(&mut writer, "COMMIT", "40001");
+}
+
 #[test]
 fn a_snapshot_that_only_its_member_has_meets_only_the_late_writers_that_it_does_not_show() {
     let group = group("late-own-import");

@@ -85,7 +85,11 @@ permutation w1 f1 b1 d2 c1 c2
 expect s1=ok s2=ok waiting=none final="0 1||0"
 
 permutation w1 f1 b1 d2 c2 c1
-expect s1=ok s2=ok waiting=none final="0 1||0"
+expect rc s1=ok s2=ok waiting=none final="0 1||0"
+expect si s1=ok s2=ok waiting=none final="0 1||0"
+# It has learnt that the parent was there.
+expect serializable defaults s1=ok s2=ok waiting=none final="0 1||0"
+expect serializable local s1=40001 s2=ok waiting=none final="0 0||0"
 
 # Released, it stays: what it wrote is the transaction's.
 permutation w1 u1 e1 u2 c1 c2

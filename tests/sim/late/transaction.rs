@@ -71,9 +71,9 @@ fn entry(table: u32, index: Gid, row: u64) -> u64 {
 }
 
 impl Transaction {
-    pub fn has_used(&self, table: u32) -> bool {
-        let mut all = self.truth.read.iter().chain(&self.truth.written);
-        all.any(|item| item.0 == table)
+    /// A schema change waits for it then. A reader may have lost its lock with a subtransaction.
+    pub fn has_written(&self, table: u32) -> bool {
+        self.truth.written.iter().any(|item| item.0 == table)
     }
 
     pub fn add_table_keys(&mut self, relation: u32, keys: &[TableKey], lock_gid: Gid) {

@@ -420,10 +420,10 @@ impl World {
         own.reads.clear_news();
         if kind == Kind::Schema {
             let table = self.rng.pick(&TABLES);
-            let is_used = self.clients.iter().flatten().any(|c| c.has_used(table));
+            let is_written = self.clients.iter().flatten().any(|c| c.has_written(table));
             // The verdicts of release 0.5.0 forget a prepared search when its index goes.
             let is_ready = member.is_online() && member.core.has_only_current_writers();
-            if is_used || self.locked.is_some() || !is_ready {
+            if is_written || self.locked.is_some() || !is_ready {
                 return;
             }
             own.add_table_keys(table, table_mode::keys(table_mode::ACCESS_EXCLUSIVE), now);
