@@ -33,10 +33,12 @@ CREATE TYPE pair AS (n numeric, t text);
 CREATE DOMAIN amounts AS numeric[];
 CREATE TABLE alike (
   id int4 PRIMARY KEY, n numeric UNIQUE, f float8 UNIQUE, c char(5) UNIQUE, i interval UNIQUE, a numeric[] UNIQUE,
-  j jsonb UNIQUE, r numrange UNIQUE, s nummultirange UNIQUE, p pair UNIQUE, d amounts UNIQUE, ci citext UNIQUE,
+  j jsonb UNIQUE, r numrange UNIQUE, s nummultirange UNIQUE, d amounts UNIQUE, ci citext UNIQUE,
   co text COLLATE caseless UNIQUE, t text);
 CREATE UNIQUE INDEX ON alike (lower(t));
 CREATE UNIQUE INDEX ON alike ((id / 100)) WHERE t IS NULL AND id > 99;
+-- Its composite key makes each SERIALIZABLE search a read of the whole table.
+CREATE TABLE paired (id int4 PRIMARY KEY, p pair UNIQUE);
 CREATE TABLE lone (id int4 PRIMARY KEY, v int4, UNIQUE NULLS NOT DISTINCT (v));
 
 -- Searched by parts of its indexes.

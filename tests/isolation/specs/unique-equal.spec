@@ -2,8 +2,8 @@
 
 levels rc
 
-teardown { DELETE FROM alike; DELETE FROM lone; }
-final { SELECT count(*) + (SELECT count(*) FROM lone) FROM alike; }
+teardown { DELETE FROM alike; DELETE FROM lone; DELETE FROM paired; }
+final { SELECT count(*) + (SELECT count(*) FROM lone) + (SELECT count(*) FROM paired) FROM alike; }
 
 session s1
 setup { BEGIN; }
@@ -15,7 +15,7 @@ step a1 { INSERT INTO alike (id, a) VALUES (1, ARRAY[1.0, NULL]); }
 step j1 { INSERT INTO alike (id, j) VALUES (1, '[1.0, null]'); }
 step r1 { INSERT INTO alike (id, r) VALUES (1, '[1.0, 2.0)'); }
 step s1m { INSERT INTO alike (id, s) VALUES (1, nummultirange(numrange(1.0, 2.0), numrange(3, 4))); }
-step p1c { INSERT INTO alike (id, p) VALUES (1, (1.0, 'x')); }
+step p1c { INSERT INTO paired (id, p) VALUES (1, (1.0, 'x')); }
 step d1 { INSERT INTO alike (id, d) VALUES (1, ARRAY[1.0]); }
 step ci1 { INSERT INTO alike (id, ci) VALUES (1, 'Abc'); }
 step co1 { INSERT INTO alike (id, co) VALUES (1, 'Abc'); }
@@ -35,7 +35,7 @@ step a2 { INSERT INTO alike (id, a) VALUES (2, ARRAY[1.000, NULL]); }
 step j2 { INSERT INTO alike (id, j) VALUES (2, '[1.000, null]'); }
 step r2 { INSERT INTO alike (id, r) VALUES (2, '[1.00, 2.00)'); }
 step s2m { INSERT INTO alike (id, s) VALUES (2, nummultirange(numrange(1.00, 2), numrange(3.0, 4))); }
-step p2c { INSERT INTO alike (id, p) VALUES (2, (1.00, 'x')); }
+step p2c { INSERT INTO paired (id, p) VALUES (2, (1.00, 'x')); }
 step d2 { INSERT INTO alike (id, d) VALUES (2, ARRAY[1.000]); }
 step ci2 { INSERT INTO alike (id, ci) VALUES (2, 'aBC'); }
 step co2 { INSERT INTO alike (id, co) VALUES (2, 'aBC'); }
