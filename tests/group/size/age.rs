@@ -52,7 +52,7 @@ fn only_a_conflict_fails_a_transaction_that_is_older_than_all_remembered_keys() 
         client.batch_execute(sql).expect(sql);
         client
     };
-    group.execute(1, &format!("{}; PREPARE TRANSACTION 'p'", skew(8, 12)));
+    group.execute(1, &format!("{}; PREPARE TRANSACTION 'p'", skew(11, 12)));
     let jobs = JOBS.map(|job| begun(&format!("BEGIN; {job}")));
     let optimist = "BEGIN; SET LOCAL replication_row_locks = commit; DELETE FROM busy WHERE c1 = 0";
     let losers = [begun(&skew(9, 10)), begun(&skew(12, 11)), begun(optimist)];
