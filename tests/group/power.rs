@@ -1,11 +1,9 @@
 //! All members lose power under load, with torn writes.
 
-mod disk;
-
-use disk::Disk;
 use local_group::server::{StopMode, wait_for};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use support::disk::{self, Disk};
 use support::{Incident, Stop, TIMEOUT, TestGroup, check_trees, group, scale};
 
 const TABLES: &str = "CREATE EXTENSION amcheck; CREATE TABLE t (id int8 PRIMARY KEY, v text);

@@ -12,6 +12,7 @@ use local_group::{LocalGroupError, Server, network, status};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::fmt;
+use support::disk::MemberOnDisk;
 use support::links::{Links, Trouble};
 use support::rng::Rng;
 
@@ -119,6 +120,23 @@ impl<'a> Faults<'a> {
             self.await_leases(member, "has_lease", self.members.len());
             self.go_on(MANY);
         }
+    }
+
+    /// So many times a slow disk, which costs its member the read lease.
+    pub fn slow_disk(&mut self, rounds: u32, member: &MemberOnDisk<'_>) {
+        let server = member.server;
+        let has_none = format!("NOT has_lease AND member_id = {}", server.number);
+        for _ in 0..rounds {
+            self.await_leases(server, "has_lease", self.members.len());
+            self.begins("slow disk", server);
+            member.slow_down();
+            self.await_leases(server, &has_none, 1);
+            self.go_on(MANY / 4);
+            self.ends("slow disk", server);
+            member.heal();
+        }
+        self.await_leases(server, "has_lease", self.members.len());
+        self.go_on(MANY);
     }
 
     fn await_leases(&self, member: &Server, condition: &str, members: usize) {

@@ -28,6 +28,7 @@ use members::Group;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use support::daemons::corosync;
+use support::disk::MemberOnDisk;
 use support::links::Links;
 
 /// Long enough for a loaded machine; what needs it all has failed.
@@ -93,6 +94,17 @@ fn so_does_a_group_with_one_bad_link_after_the_other() {
             &level::chosen()[..1],
             troubles,
         );
+    }
+}
+
+#[test]
+fn so_does_a_group_with_a_slow_disk() {
+    network::enter_own().unwrap_or_else(|e| panic!("{e}"));
+    let group = Group::of_three();
+    if let Some(third) = MemberOnDisk::restart(&group.servers[2]) {
+        keeps_promises("slow-disk", &group, &level::chosen()[..1], |faults| {
+            faults.slow_disk(rounds(), &third)
+        });
     }
 }
 

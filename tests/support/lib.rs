@@ -5,6 +5,7 @@ pub mod archive;
 pub mod away;
 pub mod daemons;
 pub mod delay_line;
+pub mod disk;
 pub mod incidents;
 pub mod installed;
 pub mod links;

@@ -5,6 +5,7 @@ use super::{TABLE, await_any, number, run, session, text, three, watcher};
 use crate::health::Health;
 use crate::pgr_command::{contains, pgr};
 use local_group::server::wait_for;
+use support::disk::MemberOnDisk;
 use support::links::{Links, Trouble};
 use support::{TIMEOUT, TestGroup, await_state};
 
@@ -83,6 +84,20 @@ fn a_distant_member_gives_its_lease_back_unless_a_setting_pins_it() {
     links.heal();
     write_until(&group, [1, 2], LEASES, "yes yes yes");
     assert_eq!(number(&mut locker, "pg_advisory_unlock(1)::int4"), 1);
+    group.assert_identical();
+}
+
+#[test]
+fn a_member_with_a_slow_disk_has_no_lease_until_that_is_quick_again() {
+    let group = three("pace-disk", TABLE);
+    let Some(third) = MemberOnDisk::restart(&group.servers[2]) else {
+        return;
+    };
+    write_until(&group, [1, 2], LEASES, "yes yes yes");
+    third.slow_down();
+    write_until(&group, [1, 2], LEASES, "yes yes late");
+    third.heal();
+    write_until(&group, [1, 2], LEASES, "yes yes yes");
     group.assert_identical();
 }
 

@@ -1,7 +1,8 @@
-//! A disk with a volatile cache: ext4 on a loop device, whose file a thread serves by FUSE (see
-//! `linux/fuse.h`).
+//! A disk that can lose power or be slow: ext4 on a loop device, whose file a thread serves by FUSE
+//! (see `linux/fuse.h`).
 
-use local_group::server::wait_for;
+use local_group::Server;
+use local_group::server::{StopMode, wait_for};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -9,6 +10,7 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 const BYTES: usize = 512 << 20;
 const SECTOR: usize = 512;
@@ -36,6 +38,7 @@ struct Medium {
     /// What sectors held at the last flush, if they were written since.
     flushed: BTreeMap<usize, [u8; SECTOR]>,
     has_power: bool,
+    flush_time: Duration,
 }
 
 fn words(words: &[u32]) -> Vec<u8> {
@@ -95,6 +98,10 @@ fn serve(mut fuse: File, medium: &Mutex<Medium>) {
         if UNANSWERED.contains(&operation) {
             continue;
         }
+        if operation == FSYNC {
+            let flush_time = medium.lock().expect("a disk").flush_time;
+            std::thread::sleep(flush_time);
+        }
         let answer = medium.lock().expect("a disk").answer(operation, request);
         let (errno, body) = answer.map_or_else(|errno| (errno, Vec::new()), |body| (0, body));
         let start = words(&[(OUT_HEADER + body.len()) as u32, -errno as u32]);
@@ -138,6 +145,7 @@ impl Disk {
             bytes: vec![0; BYTES],
             flushed: BTreeMap::new(),
             has_power: true,
+            flush_time: Duration::ZERO,
         };
         let disk = Disk {
             medium: Arc::new(Mutex::new(medium)),
@@ -194,7 +202,7 @@ impl Disk {
             let devices = run(Command::new("losetup").arg("-j").arg(&self.image));
             devices.is_empty().then_some(())
         };
-        wait_for(support::TIMEOUT, is_gone).expect("nobody uses the disk");
+        wait_for(crate::TIMEOUT, is_gone).expect("nobody uses the disk");
         self.medium.lock().expect("a disk").has_power = true;
         fs::create_dir_all(&self.folder).expect("a mount point");
         self.mount();
@@ -206,5 +214,43 @@ impl Drop for Disk {
         for place in [&self.folder, &self.image] {
             let _ = Command::new("umount").arg("-l").arg(place).output();
         }
+    }
+}
+
+/// A member on a disk of its own, which can be slow. The drop stops it, and its data is gone.
+pub struct MemberOnDisk<'a> {
+    pub server: &'a Server,
+    disk: Disk,
+}
+
+impl<'a> MemberOnDisk<'a> {
+    /// Restarts the member on such a disk, or says why the test is skipped.
+    pub fn restart(server: &'a Server) -> Option<MemberOnDisk<'a>> {
+        is_possible()
+            .map_err(|why| eprintln!("skipped: {why}"))
+            .ok()?;
+        server.stop(StopMode::Fast).expect("stop");
+        let disk = Disk::under(&server.data);
+        let member = MemberOnDisk { server, disk };
+        server.start(crate::TIMEOUT).expect("start");
+        local_group::status::wait_online(server, crate::TIMEOUT).expect("online");
+        Some(member)
+    }
+
+    /// Makes flushes slow enough for late promises, but not for the state `lagging`.
+    pub fn slow_down(&self) {
+        self.disk.medium.lock().expect("a disk").flush_time = Duration::from_millis(25);
+    }
+
+    /// Makes them quick again.
+    pub fn heal(&self) {
+        self.disk.medium.lock().expect("a disk").flush_time = Duration::ZERO;
+    }
+}
+
+impl Drop for MemberOnDisk<'_> {
+    fn drop(&mut self) {
+        self.heal();
+        let _ = self.server.stop(StopMode::Immediate);
     }
 }
