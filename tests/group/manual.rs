@@ -17,13 +17,7 @@ pub const MORE_DATABASES: &str = "\n\\c postgres
     CREATE DATABASE shop TEMPLATE app; CREATE DATABASE crm TEMPLATE app";
 
 /// Pages that scripts in `tests/build` and `tests/deploy` follow from top to bottom.
-const FOLLOWED: [&str; 5] = [
-    "backups",
-    "moving",
-    "moving-live",
-    "setup",
-    "three-machines",
-];
+const FOLLOWED: [&str; 4] = ["backups", "moving", "moving-live", "setup"];
 
 /// Sections that need machines or containers, so they are left to such scripts.
 const DEPLOYED: [&str; 11] = [

@@ -54,6 +54,6 @@ creates() { ask b 'CREATE TABLE IF NOT EXISTS later (id int8 PRIMARY KEY)' >>"$w
 check "the group changes its schema" eventually creates
 end_writes
 for name in a b c; do check "machine $name has all $(written) rows" eventually nothing_lost "$name"; done
-check "their rows are the same" follow "Compare the machines"
+check "their rows are the same" rows_are_equal
 ten_seconds() { [ "$(longest_wait 0)" -lt 10000 ]; }
 check "the longest wait of a write was $(longest_wait 0) ms" ten_seconds

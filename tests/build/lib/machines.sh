@@ -7,7 +7,7 @@ if [ "$(id -u)" -ne 0 ]; then
 	skip "${0##*/}" "only root can make network namespaces"
 	exit 0
 fi
-page=$top/docs/three-machines.md
+page=$top/docs/setup.md
 machines=(a b c d)
 # Each machine has a /tmp of its own, so their folders lie elsewhere.
 homes=$(mktemp -d /var/tmp/pgr-machines.XXXXXX)
@@ -130,6 +130,7 @@ eventually() { # command…
 	return 1
 }
 ask() { on "$1" psql -XAt -h localhost -U postgres app -c "$2" 2>>"$work/log"; }
+rows_are_equal() { attempt a timeout 120 pgr verify 'host=localhost user=postgres'; }
 kill_all() { kills_servers switch_off "$1" "$homes/$1"/*log; } # machine
 lose() { # machine; with all that it has
 	kill_all "$1"
