@@ -1,6 +1,7 @@
 //! Data that earlier releases stored opens, is whole, and goes on as a group. See `README.md`.
 
 mod counters;
+mod skews;
 mod stamps;
 mod upgrade;
 
@@ -42,6 +43,8 @@ struct Release {
     configures_group: bool,
     /// Whether it has the database `ids`, with group ids.
     has_group_ids: bool,
+    /// Whether its writers meet the searches of the present release (`skews.rs`).
+    meets_searches: bool,
     /// Schema changes of its objects. One of them creates the table `later`.
     changes: &'static [&'static str],
 }
@@ -55,6 +58,7 @@ const RELEASE_0_1_0: Release = Release {
     never_retries: false,
     configures_group: false,
     has_group_ids: false,
+    meets_searches: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
         "ALTER TABLE plain ADD n int4 DEFAULT 7, ALTER price TYPE numeric(12, 3), DROP body",
@@ -76,6 +80,7 @@ const RELEASE_0_2_0: Release = Release {
     never_retries: false,
     configures_group: false,
     has_group_ids: false,
+    meets_searches: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
         "ALTER TABLE orders ADD n int4 DEFAULT 8, ALTER late TYPE int8, DROP h",
@@ -97,6 +102,7 @@ const RELEASE_0_3_0: Release = Release {
     never_retries: false,
     configures_group: false,
     has_group_ids: false,
+    meets_searches: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY)",
         "ALTER TABLE pending ADD n int4 DEFAULT 8; CREATE INDEX CONCURRENTLY ON ack (m)",
@@ -116,6 +122,7 @@ const RELEASE_0_5_0: Release = Release {
     name: "0.5.0",
     rides: false,
     configures_group: true,
+    meets_searches: true,
     ..RELEASE_0_4_0
 };
 

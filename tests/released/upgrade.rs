@@ -1,6 +1,7 @@
 //! A group of an earlier release is upgraded member by member, while clients write.
 
 use crate::counters::Counters;
+use crate::skews::{self, Straddlers};
 use crate::{
     RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, Release,
     creates_later_views, finishes_what_was_open, keeps_group_ids, open, stamps,
@@ -136,6 +137,10 @@ fn is_upgraded_under_load(release: &Release) {
             "CREATE TABLE written (writer int4, n int4, PRIMARY KEY (writer, n))",
         );
     }
+    if release.meets_searches {
+        skews::create(&group);
+    }
+    let mut straddlers = None;
     let servers = group.servers.clone();
     // Both releases may have to be copied for the account.
     let next = group.dir.join("next");
@@ -184,6 +189,13 @@ fn is_upgraded_under_load(release: &Release) {
             if release.is_whole_server {
                 members_work_together(&group);
             }
+            if release.meets_searches && number < servers.len() {
+                let old = number + 1;
+                skews::second_fails(&group, number, old);
+                if old == servers.len() {
+                    straddlers = Some(Straddlers::begin(&group, old));
+                }
+            }
         }
     });
     // Until then, the indexes of 0.1.0 have other OIDs on each member.
@@ -220,6 +232,9 @@ fn is_upgraded_under_load(release: &Release) {
         assert_eq!(locks().expect("the setting"), "local");
     }
     group.execute(1, "ALTER SYSTEM UPDATE REPLICATION");
+    if let Some(straddlers) = straddlers {
+        straddlers.finish(&group);
+    }
     group.execute(1, "ALTER SYSTEM SET work_mem = '5MB' FOR GROUP");
     let applied = "SELECT count(*) FROM pg_replication_settings WHERE status = 'applied'";
     group.await_value(&group.servers[2], applied, 1);
