@@ -4,10 +4,10 @@ use super::Plant;
 use bytes::Bytes;
 use pgr_core::coordinator::message::Capabilities;
 use pgr_core::coordinator::{
-    Config, Coordinator, Effect, Event, GcsCommand, GroupParameters, Notice, Outcome,
+    Config, Coordinator, Effect, Event, GcsCommand, GroupParameters, Notice, Outcome, Replicated,
 };
 use pgr_core::gcs::{self, MemberInfo, View};
-use pgr_core::group_state::GroupState;
+use pgr_core::group_state::{GroupState, MemberRole};
 use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
 use pgr_core::locks::directory::Directory;
 use pgr_core::mode::Release;
@@ -40,7 +40,16 @@ impl Memory {
     }
 }
 
+/// What all members of a group are started with.
+#[derive(Clone, Copy)]
+pub struct Setup {
+    pub parameters: GroupParameters,
+    pub non_voter: Option<MemberId>,
+}
+
 pub struct Member {
+    pub release: Release,
+    setup: Setup,
     pub core: Coordinator,
     pub late_writers: LateWriters,
     pub memory: Memory,
@@ -58,6 +67,8 @@ pub struct Member {
     pub plant: Plant,
     /// Whether the message that it delivers now is a schema change or a decision.
     pub is_special: (bool, bool),
+    /// Whether it has delivered the beginning of the rules of release 0.6.0 in this life.
+    pub has_seen_rules: bool,
     sent: u64,
 }
 
@@ -65,7 +76,7 @@ impl Member {
     /// Begins at the last of the `checkpoints`, with data up to `visible`.
     pub fn start(
         (me, incarnation): (MemberId, Incarnation),
-        (release, parameters): (Release, GroupParameters),
+        (release, setup): (Release, Setup),
         checkpoints: Vec<Checkpoint>,
         visible: Gid,
         plant: Plant,
@@ -84,9 +95,11 @@ impl Member {
                 changeset_kb: 0,
             },
             features: 0,
-            parameters,
+            parameters: setup.parameters,
         };
         let mut member = Member {
+            release,
+            setup,
             core: Coordinator::new(config),
             late_writers: LateWriters::default(),
             memory: Memory::new(),
@@ -99,12 +112,16 @@ impl Member {
             outcomes: BTreeMap::new(),
             plant,
             is_special: (false, false),
+            has_seen_rules: false,
             sent: 0,
         };
+        if !member.votes() {
+            member.core.start_as(MemberRole::NonVoter);
+        }
         let info = |id| MemberInfo {
             id: MemberId(id as u16),
             address: String::new(),
-            voter: true,
+            voter: setup.non_voter != Some(MemberId(id as u16)),
         };
         let members = (1..=MEMBERS).map(info).collect();
         member.gcs(gcs::Event::Restore { seq, gid, state });
@@ -119,6 +136,23 @@ impl Member {
 
     pub fn last_gid(&self) -> Gid {
         self.core.digest().0
+    }
+
+    pub fn votes(&self) -> bool {
+        self.setup.non_voter != Some(self.core.identity().0)
+    }
+
+    /// Its read lease, or 0.
+    pub fn lease(&self) -> u64 {
+        let token = self.directory.fencing_tokens.get(&self.core.identity().0);
+        token.map_or(0, |token| token.lease)
+    }
+
+    /// The certifier's floor at its last checkpoint. The present one is not lower.
+    pub fn floor(&self) -> Gid {
+        let state = &self.checkpoints.last().expect("that of the birth").2;
+        let state = Replicated::decode(state, &self.setup.parameters);
+        state.expect("a checkpoint").floor()
     }
 
     /// Its fencing token, or 0.
@@ -146,6 +180,10 @@ impl Member {
         }
         if self.is_online() {
             (self.late_writers).settle(self.core.committed(), self.memory.stamps());
+            let is_hasty = self.plant == Plant::OldPreparedWritersAreOverlooked;
+            if self.core.has_only_current_writers() || is_hasty && self.has_seen_rules {
+                self.memory.stamps().name_all_after(self.last_gid());
+            }
             let answers = self.late_writers.answers().into_iter();
             (self.outcomes).extend(answers.map(|((_, ticket), outcome)| (ticket, outcome)));
         }
@@ -203,6 +241,9 @@ impl Member {
                     if self.plant == Plant::LateWritersAreNotCompared {
                         footprint.read.clear();
                     }
+                    if self.plant == Plant::AnswersEndAtTheFloor {
+                        footprint.snapshot = footprint.snapshot.max(self.floor());
+                    }
                 }
                 notice
             }
@@ -212,9 +253,14 @@ impl Member {
         if let Some(question) = forgets {
             (self.late_writers).follow(Notice::Closed(question, None), stamps);
         }
+        let is_ignored = match self.plant {
+            Plant::MembersWithoutALeaseAreNotAsked => self.votes() && self.lease() == 0,
+            Plant::MembersWithoutAVoteAreNotAsked => !self.votes(),
+            plant => plant == Plant::ObjectionsAreIgnored,
+        };
         answer.map(|(question, objection)| Event::Answer {
             question,
-            objection: objection.filter(|_| self.plant != Plant::ObjectionsAreIgnored),
+            objection: objection.filter(|_| !is_ignored),
         })
     }
 }

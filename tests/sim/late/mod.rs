@@ -3,6 +3,7 @@
 //! Members run the production coordinator and its knowledge of late writers over an ideal order.
 //! The judge knows only true snapshots, rows and GIDs, and looks for a cycle.
 
+mod clauses;
 mod judge;
 mod member;
 mod transaction;
@@ -40,13 +41,50 @@ pub enum Plant {
     AbsentMembersServeReaders,
     PreparedReadsCountAtPrepare,
     SchemaChangesAreNotStamped,
+    MembersWithoutALeaseAreNotAsked,
+    MembersWithoutAVoteAreNotAsked,
+    /// Nothing up to the certifier's floor outdates a read, as without a summary.
+    ReadsEndAtTheFloor,
+    /// A member answers only for the stamps and late writers above that floor.
+    AnswersEndAtTheFloor,
+    /// Readers begin to stamp at some point of the order, and older snapshots may still be late.
+    RuleBeginsWithoutNewRoster,
+    /// A search relies on keys that a member of the previous release does not send.
+    SearchesNarrowBesideOldMembers,
+    /// It does so once the last of these has gone, whatever its snapshot is.
+    OldSnapshotsNarrow,
+    /// It does so although a transaction of such a member is still prepared.
+    OldPreparedWritersAreOverlooked,
+    /// A search keeps its keys when its table gets others before its changeset comes.
+    OpenSearchesAreNotWidened,
+    /// The same between PREPARE and COMMIT PREPARED.
+    PreparedSearchesAreNotWidened,
+    /// A search has the keys of an index that is newer than its snapshot.
+    NewIndexesAreSearchedByKeys,
 }
 
-/// Returns what has happened, or the first seed with a cycle.
-fn run(seeds: impl Iterator<Item = u64>, plant: Plant) -> Result<Counts, u64> {
+impl Plant {
+    /// Whether it can show only in a group that begins with the previous release.
+    fn needs_upgrade(self) -> bool {
+        matches!(
+            self,
+            Plant::SearchesNarrowBesideOldMembers
+                | Plant::OldSnapshotsNarrow
+                | Plant::OldPreparedWritersAreOverlooked
+        )
+    }
+}
+
+/// Returns what has happened, or the first seed with a cycle. Unless `always_upgrades`, the seed
+/// decides whether the group begins with the previous release.
+fn run(
+    seeds: impl Iterator<Item = u64>,
+    plant: Plant,
+    always_upgrades: bool,
+) -> Result<Counts, u64> {
     let mut counts = Counts::new();
     for seed in seeds {
-        if !World::new(seed, plant).run(&mut counts) {
+        if !World::new(seed, plant, always_upgrades).run(&mut counts) {
             return Err(seed);
         }
     }
@@ -57,11 +95,13 @@ fn run(seeds: impl Iterator<Item = u64>, plant: Plant) -> Result<Counts, u64> {
 fn no_history_with_late_writers_has_a_cycle() {
     let first = crate::variable("FIRST").unwrap_or(1);
     let count = crate::variable("SEEDS").unwrap_or(300) * 5;
-    let counts = run(first..first + count, Plant::None).expect("this seed has a cycle");
+    let counts = run(first..first + count, Plant::None, false).expect("this seed has a cycle");
     println!("{counts:?}");
     for what in [
         "late writer",
         "late writer beside an absent member",
+        "late writer beside a member without a lease",
+        "late writer beside a member without a vote",
         "late writer after an upgrade",
         "late writer below the floor",
         "objection",
@@ -81,29 +121,43 @@ fn no_history_with_late_writers_has_a_cycle() {
 fn plants_in_the_rule_on_late_writers_are_caught() {
     // The search begins with the seed that has shown the bug before. The test prints it.
     let missed = [
-        (Plant::ReadersDoNotStamp, 51),
-        (Plant::ReadersDoNotCheck, 3),
-        (Plant::ReadersStampTheLowerBound, 19),
-        (Plant::ReadersDoNotWaitForVerdicts, 16),
-        (Plant::ImportersDoNotStamp, 143),
-        (Plant::DeferrableDoesNotStamp, 270),
-        (Plant::DeferrableDoesNotCheck, 61),
+        (Plant::ReadersDoNotStamp, 117),
+        (Plant::ReadersDoNotCheck, 7),
+        (Plant::ReadersStampTheLowerBound, 170),
+        (Plant::ReadersDoNotWaitForVerdicts, 3),
+        (Plant::ImportersDoNotStamp, 342),
+        (Plant::DeferrableDoesNotStamp, 171),
+        (Plant::DeferrableDoesNotCheck, 135),
         (Plant::WritersAreNotStamped, 3),
-        (Plant::OpenQuestionsAreNotOvertaken, 8),
-        (Plant::LateWritersAreNotCompared, 49),
+        (Plant::OpenQuestionsAreNotOvertaken, 14),
+        (Plant::LateWritersAreNotCompared, 104),
         (Plant::ObjectionsAreIgnored, 3),
-        (Plant::NotesAreDropped, 15),
-        (Plant::NotesEndAtTheVerdict, 16),
-        (Plant::RestartKeepsTheToken, 127),
-        (Plant::RestartForgetsLateWriters, 506),
-        (Plant::AbsentMembersServeReaders, 1344),
-        (Plant::PreparedReadsCountAtPrepare, 314),
-        (Plant::SchemaChangesAreNotStamped, 1645),
+        (Plant::NotesAreDropped, 3),
+        (Plant::NotesEndAtTheVerdict, 3),
+        (Plant::RestartKeepsTheToken, 54),
+        (Plant::RestartForgetsLateWriters, 1282),
+        (Plant::AbsentMembersServeReaders, 357),
+        (Plant::PreparedReadsCountAtPrepare, 89),
+        (Plant::SchemaChangesAreNotStamped, 4124),
+        (Plant::MembersWithoutALeaseAreNotAsked, 3),
+        (Plant::MembersWithoutAVoteAreNotAsked, 570),
+        (Plant::ReadsEndAtTheFloor, 216),
+        (Plant::AnswersEndAtTheFloor, 668),
+        (Plant::RuleBeginsWithoutNewRoster, 3023),
+        (Plant::SearchesNarrowBesideOldMembers, 34),
+        (Plant::OldSnapshotsNarrow, 3110),
+        (Plant::OldPreparedWritersAreOverlooked, 3110),
+        (Plant::OpenSearchesAreNotWidened, 828),
+        (Plant::PreparedSearchesAreNotWidened, 277),
+        (Plant::NewIndexesAreSearchedByKeys, 175),
     ]
     .into_iter()
     .filter(|(plant, likely)| {
-        let seed = run(std::iter::once(*likely).chain(1..=30_000), *plant).err();
+        let seeds = std::iter::once(*likely).chain(1..=30_000);
+        let seed = run(seeds, *plant, plant.needs_upgrade()).err();
         println!("{plant:?}: seed {seed:?}");
+        let unplanted = run(seed.into_iter(), Plant::None, plant.needs_upgrade());
+        unplanted.expect("this seed has a cycle without the plant, too");
         seed.is_none()
     });
     assert_eq!(Vec::from_iter(missed), []);

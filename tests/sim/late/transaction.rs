@@ -11,6 +11,7 @@ use pgr_core::codec::Codec;
 use pgr_core::coordinator::{Event, Outcome};
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid, Oid};
 use pgr_core::locks::directory::Claim;
+use pgr_core::mode::Release;
 use pgr_core::shmem::stamps::{ReadCheck, SnapshotBounds};
 use pgr_core::writeset::footprint::Access;
 use pgr_core::writeset::hash::{KeyHash, What};
@@ -21,6 +22,8 @@ use pgr_core::writeset::table_mode::{self, TableKey};
 use std::collections::VecDeque;
 
 pub const TABLES: [u32; 3] = [FIRST_NORMAL_OID, FIRST_NORMAL_OID + 1, FIRST_NORMAL_OID + 2];
+/// Release 0.5.0 has no keys for the index entries of this table, as for those of GIN.
+const INVERTED: u32 = TABLES[0];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -96,7 +99,7 @@ impl Transaction {
                 return Progress::Uncovered;
             }
             Step::Read(item) => self.read(item, member, index),
-            Step::Write(item) => self.write(item, member.visible, index),
+            Step::Write(item) => self.write(item, member, index),
             Step::Pause => {}
             Step::Check(read) => {
                 if read.is_none() && plant != Plant::DeferrableDoesNotStamp {
@@ -133,7 +136,16 @@ impl Transaction {
     fn read(&mut self, item: Item, member: &Member, index: Gid) {
         let (table, own) = (item.0, KeyHash::new(item.0, What::Relation).finish());
         self.truth.read.push(item);
-        match item.1.filter(|_| index <= self.truth.snapshot) {
+        let is_named_after = |gid| member.memory.stamps().are_all_named_after(gid);
+        let is_named = match member.plant {
+            _ if table != INVERTED => true,
+            Plant::SearchesNarrowBesideOldMembers => member.release == Release::CURRENT,
+            Plant::OldSnapshotsNarrow => is_named_after(member.last_gid()),
+            _ => is_named_after(self.bounds.low),
+        };
+        let has_index =
+            index <= self.truth.snapshot || member.plant == Plant::NewIndexesAreSearchedByKeys;
+        match item.1.filter(|_| is_named && has_index) {
             Some(row) => self.reads.key(table, own, entry(table, index, row), SEARCH),
             None => self.reads.whole(table, own),
         }
@@ -151,8 +163,8 @@ impl Transaction {
         self.reads.clear_news();
     }
 
-    fn write(&mut self, item: Item, now: Gid, index: Gid) {
-        let (relation, row) = (item.0, item.1.expect("a row"));
+    fn write(&mut self, item: Item, member: &Member, index: Gid) {
+        let (relation, row, now) = (item.0, item.1.expect("a row"), member.visible);
         self.truth.written.push(item);
         self.add_table_keys(relation, &[table_mode::WRITER], now);
         let key = |hash, mode, flags, lock_gid| Key {
@@ -165,7 +177,10 @@ impl Transaction {
         // The first committer wins.
         let own = KeyHash::new(relation, What::Row).add(row).finish();
         let own = key(own, LockMode::Update, KEY_CHECK_FROM_LOCK, self.bounds.low);
-        (self.keys).extend([own, key(entry(relation, index, row), ENTRY, 0, now)]);
+        self.keys.push(own);
+        if relation != INVERTED || member.release == Release::CURRENT {
+            (self.keys).push(key(entry(relation, index, row), ENTRY, 0, now));
+        }
     }
 }
 

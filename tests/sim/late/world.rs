@@ -2,7 +2,7 @@
 
 use super::Plant;
 use super::judge::{Committed, is_serializable};
-use super::member::{MEMBERS, Member, Memory};
+use super::member::{MEMBERS, Member, Memory, Setup};
 use super::transaction::{self, Kind, Progress, Step, TABLES, Transaction};
 use bytes::Bytes;
 use pgr_core::certifier::pins::PinStep;
@@ -10,6 +10,7 @@ use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::header::{
     FLAG_DETACHED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_SCHEMA, ISOLATION_SERIALIZABLE,
 };
+use pgr_core::changeset::{Key, LockMode};
 use pgr_core::coordinator::message::{self, Message};
 use pgr_core::coordinator::{Event, GroupParameters, Replicated, birth_with_locks};
 use pgr_core::gcs::{self, Delivery};
@@ -17,6 +18,7 @@ use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
 use pgr_core::locks::directory::Order;
 use pgr_core::mode::{CURRENT_EDITION, Release};
 use pgr_core::shmem::stamps::SnapshotBounds;
+use pgr_core::writeset::key::KEY_RELATION;
 use pgr_core::writeset::read_set::ReadSet;
 use pgr_core::writeset::table_mode;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,17 +32,20 @@ const STEPS: usize = 2500;
 pub struct World {
     rng: Rng,
     plant: Plant,
-    parameters: GroupParameters,
+    setup: Setup,
     members: Vec<Member>,
     /// For each member, the steps for which it stands still, and how quick it is otherwise.
     pauses: [(u64, u64); MEMBERS],
-    releases: [Release; MEMBERS],
     is_upgraded: bool,
+    /// The position of the order before which nobody stamps, although the rule holds.
+    unstamped: u64,
     /// Faults in a thousand steps, and rows in a table.
     faults: u64,
     rows: u64,
     /// The higher, the more kinds of transactions there are beside plain writers.
     kinds: u64,
+    /// Of a thousand clients that begin, so many commit a prepared transaction.
+    decisions: u64,
     log: Vec<(MessageId, Bytes)>,
     /// The last GID and the digest after each message.
     verdicts: Vec<(Gid, u64)>,
@@ -54,19 +59,26 @@ pub struct World {
     locked: Option<(u32, u64)>,
     /// The GID of each table's last schema change.
     indexes: BTreeMap<u32, Gid>,
+    /// Its position in the order.
+    reshapes: BTreeMap<u32, u64>,
     committed: Vec<Committed>,
     happened: Vec<&'static str>,
 }
 
 impl World {
-    pub fn new(seed: u64, plant: Plant) -> World {
+    pub fn new(seed: u64, plant: Plant, always_upgrades: bool) -> World {
         let mut rng = Rng::new(seed);
         let parameters = GroupParameters {
             checkpoint_messages: rng.pick(&[2, 10, 1000]),
             keys_max: rng.pick(&[12, 1000, 1000]),
             ..GroupParameters::default()
         };
-        let is_upgraded = rng.per_mille(200);
+        let setup = Setup {
+            parameters,
+            non_voter: rng.per_mille(200).then_some(MemberId(2)),
+        };
+        let is_sudden = plant == Plant::RuleBeginsWithoutNewRoster;
+        let is_upgraded = rng.per_mille(200) && !is_sudden || always_upgrades;
         let (releases, birth) = match is_upgraded {
             true => ([Release::V0_6, Release::V0_6, Release::V0_5], Vec::new()),
             false => ([Release::V0_6; MEMBERS], birth_with_locks(&parameters)),
@@ -74,7 +86,7 @@ impl World {
         let start = |at: usize| {
             let id = (MemberId(at as u16 + 1), Incarnation(1));
             let birth = vec![(0, Gid(0), Bytes::from(birth.clone()))];
-            Member::start(id, (releases[at], parameters), birth, Gid(0), plant)
+            Member::start(id, (releases[at], setup), birth, Gid(0), plant)
         };
         World {
             members: (0..MEMBERS).map(start).collect(),
@@ -83,10 +95,11 @@ impl World {
             rows: rng.pick(&[1, 2, 4]),
             kinds: rng.pick(&[20, 24, 40, 40]),
             clients: (0..rng.between(3, 6)).map(|_| None).collect(),
+            decisions: rng.pick(&[if is_upgraded { 10 } else { 100 }, 300]),
+            unstamped: u64::from(is_sudden) * rng.between(20, 100),
             rng,
             plant,
-            parameters,
-            releases,
+            setup,
             is_upgraded,
             log: Vec::new(),
             verdicts: Vec::new(),
@@ -95,6 +108,7 @@ impl World {
             prepared: Vec::new(),
             locked: None,
             indexes: BTreeMap::new(),
+            reshapes: BTreeMap::new(),
             committed: Vec::new(),
             happened: Vec::new(),
         }
@@ -125,7 +139,7 @@ impl World {
 
     fn fault(&mut self, at: usize) {
         match self.rng.below(10) {
-            _ if self.releases[at] != Release::CURRENT => self.restart(at),
+            _ if self.members[at].release != Release::CURRENT => self.restart(at),
             0..=3 if self.plant == Plant::RestartKeepsTheToken => {
                 let memory = Memory::new();
                 memory.stamps().set_needed(self.members[at].token() != 0);
@@ -156,23 +170,22 @@ impl World {
     /// The server crashes, and its WAL may lack what it has shown.
     fn restart(&mut self, at: usize) {
         self.end_clients(at);
-        self.releases[at] = Release::CURRENT;
         let old = &mut self.members[at];
         let visible = Gid(old.visible.0.saturating_sub(self.rng.below(3)));
         let mut checkpoints = std::mem::take(&mut old.checkpoints);
         checkpoints.retain(|checkpoint| checkpoint.1 <= visible);
         let state = &checkpoints.last().expect("that of the birth").2;
-        let state = Replicated::decode(state, &self.parameters).expect("a checkpoint");
+        let state = Replicated::decode(state, &self.setup.parameters).expect("a checkpoint");
         if !state.questions.open().is_empty() {
             self.happened.push("question in a checkpoint");
         }
         let (me, incarnation) = old.core.identity();
         let id = (me, Incarnation(incarnation.0 + 1));
-        let software = (Release::CURRENT, self.parameters);
+        let software = (Release::CURRENT, self.setup);
         *old = Member::start(id, software, checkpoints, visible, self.plant);
     }
 
-    /// Lets a member send, deliver, commit and look after its fencing token.
+    /// Lets a member send, deliver, commit and look after its fencing token and its lease.
     fn serve(&mut self, at: usize) {
         let horizon = self.clients.iter().skip(at).step_by(MEMBERS).flatten();
         let horizon = horizon.filter(|one| one.kind != Kind::Importer);
@@ -181,6 +194,7 @@ impl World {
         for _ in 0..self.rng.below(4) {
             self.deliver(at);
         }
+        let may_update = self.members.iter().all(|m| m.release == Release::CURRENT);
         let member = &mut self.members[at];
         if !member.is_online() && member.seq == self.log.len() as u64 {
             member.gcs(gcs::Event::CaughtUp);
@@ -200,14 +214,19 @@ impl World {
             return;
         }
         member.step(Event::Tick);
-        let may_update = self.releases == [Release::CURRENT; MEMBERS];
         let order = match &member.directory {
             directory if !directory.is_on => Order::Switch { is_on: true },
             _ if member.token() == 0 => Order::Enter {},
             directory if may_update && !directory.mode().is_current() => Order::Update {
                 edition: CURRENT_EDITION,
             },
-            _ => return,
+            _ if !member.votes() || !self.rng.per_mille(300) => return,
+            _ => match (member.core.identity().0, member.lease()) {
+                (_, 0) => Order::Lease {},
+                (member, lease) => {
+                    (self.rng).pick(&[Order::Return { lease }, Order::Revoke { member, lease }])
+                }
+            },
         };
         member.step(Event::Locks(order));
     }
@@ -228,6 +247,7 @@ impl World {
                 .is_some_and(|c| c.header().flags & flag != 0)
         };
         member.is_special = (has(FLAG_SCHEMA), has(FLAG_DETACHED));
+        member.has_seen_rules |= matches!(parsed, Message::Rules(_));
         member.seq += 1;
         let (seq, before) = (member.seq, member.last_gid());
         member.gcs(gcs::Event::Deliver(Delivery {
@@ -246,7 +266,18 @@ impl World {
         }
         if let Some(changeset) = changeset {
             let gid = (verdict.0 > before).then_some(verdict.0);
-            if gid.is_some() && message::question(&payload).is_some() {
+            if let Some(question) = gid.and(message::question(&payload)) {
+                let mut read = self.sent[&changeset.header().xid].read.iter();
+                let is_reshaped = read.any(|item| self.reshapes.get(&item.0) > Some(&question));
+                assert!(
+                    !is_reshaped,
+                    "question {question} has outlived a schema change"
+                );
+                assert_eq!(
+                    PinStep::of(&changeset),
+                    None,
+                    "a late writer has pinned keys"
+                );
                 self.count_late(at, &changeset);
             }
             self.judged(&changeset, gid);
@@ -255,16 +286,25 @@ impl World {
 
     fn count_late(&mut self, at: usize, changeset: &Changeset<'_>) {
         let member = &self.members[at];
-        let age = member.last_gid().0 - self.sent[&changeset.header().xid].snapshot.0;
-        let is_one_away = member.directory.fencing_tokens.len() < MEMBERS;
+        let snapshot = self.sent[&changeset.header().xid].snapshot;
+        let tokens = &member.directory.fencing_tokens;
+        let is_one_away = tokens.len() < MEMBERS;
+        let leases = tokens.values().filter(|token| token.lease != 0).count();
         let kinds = [
             (true, "late writer"),
             (is_one_away, "late writer beside an absent member"),
-            (self.is_upgraded, "late writer after an upgrade"),
             (
-                4 * age > self.parameters.keys_max as u64,
-                "late writer below the floor",
+                (1..tokens.len()).contains(&leases),
+                "late writer beside a member without a lease",
             ),
+            (
+                self.setup
+                    .non_voter
+                    .is_some_and(|id| tokens.contains_key(&id)),
+                "late writer beside a member without a vote",
+            ),
+            (self.is_upgraded, "late writer after an upgrade"),
+            (snapshot < member.floor(), "late writer below the floor"),
         ];
         let kinds = kinds.into_iter().filter(|(is_so, _)| *is_so);
         self.happened.extend(kinds.map(|(_, what)| what));
@@ -274,6 +314,8 @@ impl World {
         let xid = changeset.header().xid;
         if let Some((table, _)) = self.locked.take_if(|(_, holder)| *holder == xid) {
             self.indexes.extend(gid.map(|gid| (table, gid)));
+            self.reshapes
+                .extend(gid.map(|_| (table, self.verdicts.len() as u64)));
             self.happened.extend(gid.map(|_| "schema change"));
         }
         let xid = match PinStep::of(changeset) {
@@ -332,12 +374,35 @@ impl World {
         self.clients[client] = Some(own);
     }
 
+    /// A key of a read, as the planted bug sends it.
+    fn planted(&self, key: Key, kind: Kind, member: &Member) -> Option<Key> {
+        // Widening knows of a search by this key, which meets no writer of the model.
+        let marks_search = key.flags & KEY_RELATION != 0 && key.mode != LockMode::Update;
+        let is_current = self.indexes.get(&key.relation) <= Some(&key.lock_gid)
+            && self.locked.is_none_or(|(table, _)| table != key.relation);
+        let lock_gid = match (self.plant, kind) {
+            (Plant::ReadsEndAtTheFloor, _) => key.lock_gid.max(member.floor()),
+            (Plant::OpenSearchesAreNotWidened, Kind::Writer) if marks_search => member.visible,
+            (Plant::PreparedSearchesAreNotWidened, Kind::Prepared)
+                if marks_search && is_current =>
+            {
+                return None;
+            }
+            _ => key.lock_gid,
+        };
+        Some(Key { lock_gid, ..key })
+    }
+
     fn commit(&mut self, slot: u32, own: &mut Transaction) {
+        let at = slot as usize % MEMBERS;
+        let planted = |key| self.planted(key, own.kind, &self.members[at]);
+        let reads = Vec::from_iter(own.reads.keys().filter_map(planted));
         let is_asked =
             self.log.iter().rev().take(4).any(|(_, payload)| {
                 matches!(message::parse(payload), Ok(Message::Answer(_, _, None)))
             });
-        let member = &mut self.members[slot as usize % MEMBERS];
+        let member = &mut self.members[at];
+        let may_be_late = if own.stamps { FLAG_MAY_BE_LATE } else { 0 };
         let (flags, step) = match own.kind {
             Kind::Schema => (FLAG_SCHEMA, None),
             Kind::Prepared => {
@@ -347,13 +412,13 @@ impl World {
                     limit: 2,
                     locks: Vec::new(),
                 };
-                (FLAG_PINS, Some(step))
+                (FLAG_PINS | may_be_late, Some(step))
             }
-            _ => (if own.stamps { FLAG_MAY_BE_LATE } else { 0 }, None),
+            _ => (may_be_late, None),
         };
         let is_hidden = self.plant == Plant::OpenQuestionsAreNotOvertaken && is_asked;
         let isolation = ISOLATION_SERIALIZABLE - u8::from(is_hidden);
-        let keys = own.keys.iter().copied().chain(own.reads.keys());
+        let keys = own.keys.iter().copied().chain(reads);
         transaction::multicast(member, (slot, own.xid), (flags, isolation), keys, step);
         self.sent.insert(own.xid, own.truth.clone());
         own.is_sent = true;
@@ -368,7 +433,11 @@ impl World {
         }
         self.last_xid += 1;
         let xid = self.last_xid;
-        if let Some(prepared) = self.prepared.first().filter(|_| self.rng.per_mille(300)) {
+        if let Some(prepared) = self
+            .prepared
+            .first()
+            .filter(|_| self.rng.per_mille(self.decisions))
+        {
             let (name, commits) = (prepared.to_le_bytes().into(), true);
             let (kind, step) = (
                 (FLAG_PINS | FLAG_DETACHED, 1),
@@ -412,7 +481,7 @@ impl World {
                 written: Vec::new(),
             },
             bounds,
-            stamps: stamps.is_needed() || is_imported_late,
+            stamps: (stamps.is_needed() || is_imported_late) && member.seq >= self.unstamped,
             is_sent: false,
             reads: ReadSet::new(low),
             keys: Vec::new(),
@@ -444,7 +513,10 @@ impl World {
             Kind::Writer | Kind::Prepared => (rng.below(3), rng.pick(&[1, 1, 1, 2])),
             _ => (rng.between(2, 3), 0),
         };
-        let mut steps = VecDeque::from(vec![Step::Pause; rng.pick(&[0, 0, 0, 12])]);
+        // Some outlast the restart of the last old member, and what follows it.
+        let is_mixed = self.members.iter().any(|m| m.release != Release::CURRENT);
+        let long = if is_mixed { 50 } else { 0 };
+        let mut steps = VecDeque::from(vec![Step::Pause; rng.pick(&[0, 0, long, 12])]);
         for nth in 0..reads + writes {
             let (table, row) = (rng.pick(&TABLES), rng.below(rows));
             let step = match nth < reads {
