@@ -185,7 +185,7 @@ fn of_facts(member_id: u16, facts: &Facts) -> String {
         ("configuration_errors", count(configuration.errors.len() + usize::from(configuration.refused.is_some())).filter(|_| configuration.rules.is_some() || !configuration.errors.is_empty()), "Lines of the configuration that would make a start fail."),
         ("pending_restart_settings", count(configuration.pending_restart.len()), "Settings that a restart would change."),
         ("archiving", flag(facts.archiving != Archiving::Off), "Whether archive_mode is on."),
-        ("archiving_fails", flag(facts.archiving == Archiving::Failing), "Whether archiving fails, hangs, or lacks a command."),
+        ("archiving_fails", flag(facts.archiving == Archiving::Failing).filter(|_| facts.archiving != Archiving::Unknown), "Whether archiving fails, hangs, or lacks a command."),
         ("archive_backlog", facts.backlog.map(|backlog| backlog.files as f64), "Files of WAL that wait to be archived."),
         ("backups", flag(backups.state != BackupState::Off), "Whether pgr run takes backups of this member."),
         ("backup_fails", flag(backups.state == BackupState::Failing), "Whether the last attempt to take a backup has failed."),

@@ -273,6 +273,24 @@ fn status_and_report_tell_how_the_members_differ() {
 }
 
 #[test]
+fn status_calls_no_archive_sound_whose_backlog_it_may_not_see() {
+    let init = "CREATE ROLE guest LOGIN; CREATE ROLE watcher LOGIN IN ROLE pg_monitor";
+    let group = group("pgr-unseen", 1, init);
+    group.execute(1, "ALTER SYSTEM SET archive_mode = on");
+    group.execute(1, "ALTER SYSTEM SET archive_command = 'true'");
+    group.servers[0].stop(StopMode::Fast).expect("stop");
+    group.start(1);
+    let note = "member 1 is not checked for an archive that hangs, because that needs pg_monitor";
+    for (user, archiving, has_note) in [("guest", "null", true), ("watcher", r#""on""#, false)] {
+        let connection = format!("host=127.0.0.1 port={} user={user} dbname=app", group.port);
+        let (succeeded, json) = pgr(&group, &["status", "--json", &connection], &[]);
+        let part = format!(r#"{{"members": [{{"archiving": {archiving}}}]}}"#);
+        assert!(succeeded && contains(&group, &json, &part), "{json}");
+        assert_eq!(json.contains(note), has_note, "{json}");
+    }
+}
+
+#[test]
 fn a_log_that_ends_before_its_data_is_noticed() {
     let group = group("pgr-log", 1, "CREATE TABLE t (id int4 PRIMARY KEY)");
     let server = &group.servers[0];

@@ -72,6 +72,8 @@ pub enum Archiving {
     On,
     /// The last attempt has failed, or WAL piles up.
     Failing,
+    /// No attempt has failed, but the role may not see whether WAL piles up.
+    Unknown,
 }
 
 /// Whether the rules of access have let a failed login come as far as its password. `None` if the
@@ -95,11 +97,12 @@ pub(super) fn turns_away(error: &str) -> bool {
 }
 
 impl Archiving {
-    pub fn name(self) -> &'static str {
+    pub fn name(self) -> Option<&'static str> {
         match self {
-            Archiving::Off => "off",
-            Archiving::On => "on",
-            Archiving::Failing => "failing",
+            Archiving::Off => Some("off"),
+            Archiving::On => Some("on"),
+            Archiving::Failing => Some("failing"),
+            Archiving::Unknown => None,
         }
     }
 }
@@ -160,13 +163,12 @@ impl Facts {
             configuration: Configuration::ask(server)?,
             is_witness,
             login: None,
-            archiving: match (
-                row.is_true(2),
-                row.is_true(3) || backlog.is_some_and(Backlog::is_stuck),
-            ) {
-                (false, _) => Archiving::Off,
-                (true, false) => Archiving::On,
-                (true, true) => Archiving::Failing,
+            archiving: match backlog.map(Backlog::is_stuck) {
+                _ if !row.is_true(2) => Archiving::Off,
+                _ if row.is_true(3) => Archiving::Failing,
+                Some(true) => Archiving::Failing,
+                Some(false) => Archiving::On,
+                None => Archiving::Unknown,
             },
             backups: Backups::ask(server)?,
             disk: Disk::ask(server)?,

@@ -125,6 +125,10 @@ impl Findings {
             let backlog = facts.backlog.and_then(Backlog::describe);
             let backlog = backlog.map(|text| format!(": {text}")).unwrap_or_default();
             problems.push(format!("fails to archive its WAL{backlog}"));
+        } else if facts.archiving == Archiving::Unknown {
+            notes.push(
+                "is not checked for an archive that hangs, because that needs pg_monitor".into(),
+            );
         }
         if facts.is_full {
             problems.push("lets no new client in: max_connections is used up".into());
@@ -276,6 +280,7 @@ fn difference(what: &str, camps: &[(&String, Vec<String>)], shows_values: bool) 
 
 #[cfg(test)]
 mod tests {
+    use super::super::backups::Backups;
     use super::super::disk::Disk;
     use super::super::facts::{Clock, Slot};
     use super::*;
@@ -391,6 +396,65 @@ mod tests {
         assert_eq!(
             found.problems,
             ["member 2 keeps more than max_wal_size for the slot s, which nobody reads"]
+        );
+    }
+
+    #[test]
+    fn a_member_that_turns_all_clients_away_is_a_problem_and_a_wrong_password_a_note() {
+        let with =
+            |why: &str| Survey([(1, Ok(Facts::default())), (2, Err(why.into()))].into()).findings();
+        for why in [
+            "FATAL: sorry, too many clients already",
+            "FATAL: remaining connection slots are reserved for roles with the SUPERUSER attribute",
+            "FATAL: the database system is shutting down",
+            "it does not answer",
+        ] {
+            let problem = format!("member 2 lets no new client in: {why}");
+            assert_eq!(with(why).problems, [problem]);
+        }
+        let refused = with("FATAL: password authentication failed");
+        assert!(refused.problems.is_empty());
+        assert!(refused.notes[0].starts_with("member 2 is not compared"));
+
+        // A superuser still gets in.
+        let full = Facts {
+            is_full: true,
+            ..Facts::default()
+        };
+        assert_eq!(
+            findings([Facts::default(), full]).problems,
+            ["member 2 lets no new client in: max_connections is used up"]
+        );
+    }
+
+    #[test]
+    fn a_group_that_is_to_have_backups_is_unsound_until_one_member_has_one() {
+        use BackupState::{Failing, Off, Running};
+        let with = |state, last| Facts {
+            backups: Backups {
+                state,
+                last,
+                interval: None,
+            },
+            ..Facts::default()
+        };
+        let beside = |first: Facts, second| {
+            Survey([(1, Ok(first)), (2, second)].into())
+                .findings()
+                .problems
+        };
+        let first = || with(Running, None);
+        assert_eq!(
+            beside(first(), Ok(with(Off, None))),
+            ["the group can't be restored, because no member has finished a backup yet"]
+        );
+        assert!(beside(first(), Ok(with(BackupState::Ok, Some(0.0)))).is_empty());
+        assert!(beside(with(Off, None), Ok(with(Off, None))).is_empty());
+        // This one may have a backup.
+        assert!(beside(first(), Err("no route".into())).is_empty());
+        assert_eq!(
+            beside(first(), Ok(with(Failing, None))),
+            ["member 2 fails to take backups; the log of its pgr run has the reason"]
         );
     }
 }

@@ -62,14 +62,15 @@ impl Survey {
             "log lasts",
         ];
         let row = |(id, facts): (u16, &Facts)| {
+            let archiving = cell(facts.archiving.name());
             let is_pending = !facts.configuration.pending_restart.is_empty();
             vec![
                 id.to_string(),
                 facts.release.clone(),
                 if is_pending { "pending" } else { "no" }.into(),
                 match facts.backlog.map_or(0, |backlog| backlog.files) {
-                    0 => facts.archiving.name().into(),
-                    files => format!("{} ({files} waiting)", facts.archiving.name()),
+                    0 => archiving,
+                    files => format!("{archiving} ({files} waiting)"),
                 },
                 facts.backups.cell(facts.clock.time),
                 cell(facts.disk),
@@ -96,7 +97,7 @@ impl Survey {
         json!({
             "release": facts.map(|f| &f.release),
             "pending_restart": facts.map(|f| &f.configuration.pending_restart),
-            "archiving": facts.map(|f| f.archiving.name()),
+            "archiving": facts.and_then(|f| f.archiving.name()),
             "archive_backlog": facts.and_then(|f| f.backlog).map(|backlog| backlog.files),
             "secret": facts.and_then(|f| f.secrets.in_use(id)),
             "backups": facts.and_then(|f| f.backups.state.name()),
