@@ -143,6 +143,51 @@ behind() {
 }
 step "a restore that would end short of its target is refused" logged behind
 
+# As DROP DATABASE leaves it when it is interrupted.
+half_dropped() {
+	local moment
+	on a psql -U postgres own -c "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'own'" &&
+		moment=$(ask a 'SELECT pg_replication_now()') && archived &&
+		refused 'database own is half dropped at the target; restore to a GID' \
+			on d pgr backup verify "${bucket[@]}" --to "$moment" &&
+		on d pgr backup verify "${bucket[@]}" 2>&1 | tee "$work/printed" &&
+		grep -q 'warning: database own is half dropped' "$work/printed" && ask a 'DROP DATABASE own'
+}
+step "a restore to a time with a half-dropped database is refused, and one of the latest state warns" logged half_dropped
+
+# The last backup gets the notes of release 0.5.0, and the time of a clock that is behind.
+date_backup() { # its start
+	local stanza backup
+	read -r stanza _ <"${data_of[a]}/pgr.stanza" &&
+		backup=$(on d pgr backup list "${bucket[@]}" | grep -oE '^[0-9-]+F[_0-9D-]*' | tail -n 1) &&
+		on d pgbackrest annotate --config="$homes/bucket.conf" --log-level-file=off --stanza="$stanza" --set="$backup" \
+			--annotation=last-commit= --annotation=time-before="$1"
+}
+# Recovery meets no commit between the start of this backup and its end.
+misdated() {
+	local before after begun=$EPOCHSECONDS
+	before=$(ask a 'SELECT pg_replication_now()') && ask a 'DELETE FROM items' && on a pgr backup now -D data &&
+		after=$(ask a 'SELECT pg_replication_now()') && archived && date_backup $((begun - 600)) &&
+		prints 'right checksums' d pgr backup verify "${bucket[@]}" --to "$after" &&
+		refused 'past its target, after GID' on d pgr backup verify "${bucket[@]}" --to "$before" &&
+		refused 'past its target, after GID' on d timeout 170 pgr run -D past --health off "${bucket[@]}" \
+			--backup-interval off --group copy --restore main --restore-to "$before" &&
+		date_backup "$begun"
+}
+step "a restore that would end past its target is refused" logged misdated
+# The member begins a new stanza, which lacks the last commit of its backup.
+misdated_first() {
+	local before segment stanza begun=$EPOCHSECONDS
+	before=$(ask a 'SELECT pg_replication_now()') && ask a 'DELETE FROM items' &&
+		segment=$(ask a 'SELECT pg_walfile_name(pg_switch_wal())') && at_last is_archived "$segment" &&
+		rm "${data_of[a]}/pgr.stanza" && at_last test -e "${data_of[a]}/pgr.stanza" &&
+		read -r stanza _ <"${data_of[a]}/pgr.stanza" && says a "took a full backup in stanza $stanza" &&
+		archived && date_backup $((begun - 600)) &&
+		refused 'past its target, after GID' on d pgr backup verify "${bucket[@]}" --to "$before" "$stanza" &&
+		date_backup "$begun"
+}
+step "it is also refused if only another stanza can tell" logged misdated_first
+
 copy() { on d pgr run -D data --health off "${bucket[@]}" --backup-interval off --group copy --restore main "$@"; }
 # A backup's end is known only to the second.
 restored() {

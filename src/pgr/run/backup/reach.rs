@@ -57,6 +57,13 @@ impl Reader<'_> {
         Ok(None)
     }
 
+    /// The commit with this GID, if the archive has it.
+    pub fn commit(&self, gid: u64) -> Result<Option<Commit>> {
+        let files = self.repository.archived(self.stanza, "")?;
+        let segments = segments(&files, "");
+        search(gid, segments.len(), |at| self.commits(&segments[at..]))
+    }
+
     /// The commits from the first of these segments on. A record may go on in the second one, so
     /// that is read, too.
     fn commits(&self, segments: &[(&str, &str)]) -> Result<Vec<Commit>> {
@@ -101,6 +108,32 @@ impl Reader<'_> {
             Commit::parse(&String::from_utf8_lossy(&line))
         })))
     }
+}
+
+/// Bisects so many segments. GIDs rise along them, but some have no commit. `read` gives the commits
+/// of one, and perhaps those of the next.
+fn search(
+    gid: u64,
+    count: usize,
+    mut read: impl FnMut(usize) -> Result<Vec<Commit>>,
+) -> Result<Option<Commit>> {
+    let (mut low, mut high) = (0, count);
+    while low < high {
+        let middle = low.midpoint(high);
+        let (mut next, mut commits) = (middle, Vec::new());
+        while commits.is_empty() && next < high {
+            commits = read(next)?;
+            next += 1;
+        }
+        match commits.last() {
+            Some(last) if last.gid < gid => low = next,
+            _ => high = middle,
+        }
+        if let Some(commit) = commits.into_iter().find(|commit| commit.gid == gid) {
+            return Ok(Some(commit));
+        }
+    }
+    Ok(None)
 }
 
 /// The names of the segments from `first` on, each with its file.
@@ -193,6 +226,25 @@ mod tests {
         assert_eq!(
             parse(&format!("COMMIT {time}; inval msgs: catcache 7")),
             None
+        );
+    }
+
+    #[test]
+    fn a_commit_is_found_among_segments_without_any_and_around_a_gap() {
+        let segments: [&[u64]; 9] = [&[], &[2, 3], &[], &[], &[], &[4], &[7, 8], &[9], &[]];
+        let commit = |gid: &u64| Commit {
+            gid: *gid,
+            time: Moment::of_seconds(0),
+            lsn: String::new(),
+        };
+        let read = |at: usize| {
+            let pair = segments[at..].iter().take(2).copied();
+            Ok(Vec::from_iter(pair.flatten().map(commit)))
+        };
+        let found = (0..12).filter_map(|gid| search(gid, segments.len(), read).expect("no error"));
+        assert_eq!(
+            Vec::from_iter(found.map(|commit| commit.gid)),
+            [2, 3, 4, 7, 8, 9]
         );
     }
 }

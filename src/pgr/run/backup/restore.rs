@@ -23,7 +23,9 @@ pub struct Restore<'a> {
     repository: &'a Repository,
     goal: Goal,
     stanza: Stanza,
-    label: String,
+    /// The other stanzas of its group.
+    others: Vec<Stanza>,
+    backup: Backup,
     /// The archive has this GID.
     gid: u64,
     /// Its last commit, unless there was none since the backup has begun.
@@ -79,11 +81,17 @@ impl<'a> Restore<'a> {
                     continue;
                 }
             };
+            let is_other = |other: &&Stanza| {
+                other.name.group_id == stanza.name.group_id
+                    && other.name != stanza.name
+                    && other.archive.is_some()
+            };
             ways.push(Restore {
                 repository,
                 goal,
                 stanza: stanza.clone(),
-                label: backup.label.clone(),
+                others: all.iter().filter(is_other).cloned().collect(),
+                backup: backup.clone(),
                 gid: last.as_ref().map_or(backup.gid_before, |last| last.gid),
                 last,
             });
@@ -100,7 +108,7 @@ impl<'a> Restore<'a> {
         tablespaces: Option<&Path>,
     ) -> Result<Vec<String>> {
         let place = format!("--pg1-path={}", folder.display());
-        let set = format!("--set={}", self.label);
+        let set = format!("--set={}", self.backup.label);
         let link = wal.map(|wal| format!("--link-map=pg_wal={}", wal.display()));
         // The settings of recovery stay out of the files, where they would outlast it.
         let mut arguments = vec!["--type=none", &place, &set];
@@ -135,19 +143,21 @@ impl<'a> Restore<'a> {
         Ok(all)
     }
 
-    /// Fails if recovery has ended before the goal. `scratch` is a folder that does not exist.
+    /// Fails if recovery has ended before the goal, or after it. `scratch` is a folder that does not exist.
     pub fn check(&self, recovered: &mut Connection, scratch: &Path) -> Result<()> {
         let step = "checking the restored data";
         if let Goal::Time(target) = self.goal
             && let Some(next) = self.next_commit(recovered, scratch)?
-            && next.time <= target
         {
-            let why = format!(
-                "recovery has ended short of its target, before GID {} of {}, because this member \
-                 was behind when it committed something of its own; restore to a GID",
-                next.gid, next.time
-            );
-            return Err(during(step)(why));
+            if next.time <= target {
+                let why = format!(
+                    "recovery has ended short of its target, before GID {} of {}, because this \
+                     member was behind when it committed something of its own; restore to a GID",
+                    next.gid, next.time
+                );
+                return Err(during(step)(why));
+            }
+            self.check_backup(next.gid.saturating_sub(1), target, scratch)?;
         }
         let invalid = "SELECT datname FROM pg_database WHERE datconnlimit = -2";
         if let Some(row) = recovered.query(invalid).map_err(during(step))?.first() {
@@ -172,20 +182,73 @@ impl<'a> Restore<'a> {
         Err(during(step)(why))
     }
 
+    /// Fails if the backup itself has a commit after the target. `last` is the GID of the data.
+    ///
+    /// Recovery sees only the commits since the backup has begun. Their times rise with their GIDs,
+    /// so one that it has applied vouches for all earlier ones.
+    fn check_backup(&self, last: u64, target: Moment, scratch: &Path) -> Result<()> {
+        if last == 0 || self.backup.gid_after.is_some_and(|after| after < last) {
+            return Ok(());
+        }
+        match self.commit(last, scratch)? {
+            Some(Commit { time, .. }) if time > target => {
+                return Err(during("checking the restored data")(format!(
+                    "recovery has ended past its target, after GID {last} of {time}, because a \
+                     wrong clock has dated the backup; restore to a GID"
+                )));
+            }
+            None if self.backup.last_commit.is_none() => say(&format!(
+                "warning: no archive has the time of GID {last}, the last of this restore. If the \
+                 clock of the backup's machine was behind, that may be after the target"
+            )),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// A commit has one time on all members. A stanza that has begun later lacks it.
+    fn commit(&self, gid: u64, scratch: &Path) -> Result<Option<Commit>> {
+        for stanza in [&self.stanza].into_iter().chain(&self.others) {
+            match self.read(stanza, scratch, |reader| reader.commit(gid)) {
+                Ok(None) => {}
+                Err(error) if !is_stopping() => {
+                    say(&format!(
+                        "looking for GID {gid} in stanza {}: {error}",
+                        stanza.name
+                    ));
+                }
+                outcome => return outcome,
+            }
+        }
+        Ok(None)
+    }
+
     /// The first replicated commit that recovery has not applied.
     fn next_commit(&self, recovered: &mut Connection, scratch: &Path) -> Result<Option<Commit>> {
         let step = "finding the end of recovery";
         let sql = "SELECT pg_walfile_name(lsn), lsn FROM pg_last_wal_replay_lsn() lsn";
         let end = recovered.query_one(sql).map_err(during(step))?;
-        std::fs::create_dir(scratch).map_err(during(step))?;
-        let reader = Reader {
+        self.read(&self.stanza, scratch, |reader| {
+            reader.next_commit(end.text(0), end.text(1))
+        })
+    }
+
+    /// Each stanza gets an empty folder, because segments of two members can have the same name.
+    fn read<T>(
+        &self,
+        stanza: &Stanza,
+        scratch: &Path,
+        work: impl FnOnce(&Reader) -> Result<T>,
+    ) -> Result<T> {
+        let step = format!("using {}", scratch.display());
+        std::fs::create_dir(scratch).map_err(during(&step))?;
+        let outcome = work(&Reader {
             repository: self.repository,
-            stanza: &self.stanza,
+            stanza,
             scratch,
-        };
-        let next = reader.next_commit(end.text(0), end.text(1))?;
-        std::fs::remove_dir_all(scratch).map_err(during(step))?;
-        Ok(next)
+        });
+        std::fs::remove_dir_all(scratch).map_err(during(&step))?;
+        outcome
     }
 }
 
@@ -194,7 +257,7 @@ impl fmt::Display for Restore<'_> {
         write!(
             f,
             "backup {} of stanza {} to ",
-            self.label, self.stanza.name
+            self.backup.label, self.stanza.name
         )?;
         match (self.goal, &self.last) {
             (Goal::Latest, Some(last)) => write!(f, "its end, GID {} of {}", last.gid, last.time),
@@ -378,7 +441,8 @@ mod tests {
                 repository: &repository,
                 goal,
                 stanza: stanza("main-000000000000000a-m1-1", &[]),
-                label: String::new(),
+                others: Vec::new(),
+                backup: Backup::default(),
                 gid,
                 last: Some(Commit {
                     gid,
