@@ -8,6 +8,7 @@
 mod archive;
 mod clock;
 mod continuity;
+mod expiry;
 mod list;
 mod moment;
 mod plan;
@@ -20,6 +21,8 @@ mod stanza;
 
 pub use archive::{push, server_arguments, set_default_timeout};
 pub use list::{list, newest_group};
+#[cfg(test)]
+pub use plan::Schedule;
 pub use plan::{BackupPlan, RestoreSource};
 pub use repository::Repository;
 pub use request::ask_for_backup;

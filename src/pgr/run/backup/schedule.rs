@@ -6,6 +6,7 @@
 
 use super::clock::GroupClock;
 use super::continuity::first_missing;
+use super::expiry::Expiry;
 use super::moment::now;
 use super::plan::Schedule;
 use super::repository::{
@@ -472,8 +473,6 @@ impl Scheduler {
         Ok(format!("took a {kind} backup in stanza {}", own.name))
     }
 
-    /// A stanza that nobody continues goes when this member's own covers the whole retention.
-    /// The newest backup stays in any case.
     fn expire(
         &self,
         session: &mut Connection,
@@ -481,33 +480,19 @@ impl Scheduler {
         own: &Stanza,
         others: &[Stanza],
     ) -> Result<()> {
-        let Some(now) = member.clock.reached else {
-            return Ok(());
-        };
-        let needed = self.schedule.fulls_needed(&own.backups, now);
-        let fulls = own.backups.iter().filter(|backup| backup.is_full).count();
-        if let Some(needed) = needed.filter(|needed| *needed < fulls) {
+        let report = Report::ask(session).map_err(during("asking the member"))?;
+        let members = Vec::from_iter(report.members.iter().map(|member| member.id));
+        let expiry = Expiry::of(self.schedule, member.clock, own, others, &members);
+        if let Some(kept) = expiry.fulls_kept {
             self.tell(session, "running")?;
-            let keep = format!("--repo1-retention-full={needed}");
+            let keep = format!("--repo1-retention-full={kept}");
             let arguments = ["--repo1-retention-full-type=count", &keep];
             self.repository.run("expire", &own.name, &arguments)?;
         }
-        // This is later than the list of stanzas, so it knows all their members.
-        let report = Report::ask(session).map_err(during("asking the member"))?;
-        let has_ended = |name: &Name| match name.group_id == member.group_id {
-            true => name.member == member.id || report.members.iter().all(|m| m.id != name.member),
-            // A group that was given up must not take the stanzas of its successor for such.
-            false => name.created < own.name.created,
-        };
-        let newest = own.backups.last().map_or(i64::MIN, |last| last.stop);
-        let horizon = newest.min(now - self.schedule.retention);
-        for other in others.iter().filter(|other| has_ended(&other.name)) {
-            let is_old = other.backups.iter().all(|backup| backup.stop < horizon);
-            if needed.is_some() && is_old && other.trouble.is_none() {
-                self.tell(session, "running")?;
-                self.repository.delete(&other.name, &member.data)?;
-                say(&format!("stanza {} has expired", other.name));
-            }
+        for stanza in expiry.stanzas {
+            self.tell(session, "running")?;
+            self.repository.delete(stanza, &member.data)?;
+            say(&format!("stanza {stanza} has expired"));
         }
         Ok(())
     }
