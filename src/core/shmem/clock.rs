@@ -67,3 +67,44 @@ impl SharedBounds {
         }
     }
 }
+
+#[cfg(all(test, not(pgr_loom), not(miri)))]
+mod tests {
+    use super::*;
+    use std::process::Command;
+
+    const HOUR: i64 = 3_600_000_000;
+    /// Tells the test's second process to print its clock.
+    const IS_AWAKE: &str = "PGR_TEST_IS_AWAKE";
+
+    /// Runs a program with the clocks that Linux shows after an hour's suspend.
+    fn after_suspend() -> Command {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--map-root-user", "--time", "--boottime=3600", "--fork"]);
+        unshare
+    }
+
+    #[test]
+    fn a_commit_after_a_suspend_is_not_dated_before_it() {
+        if std::env::var_os(IS_AWAKE).is_some() {
+            return eprint!("{}", now_us());
+        }
+        let name = "shmem::clock::tests::a_commit_after_a_suspend_is_not_dated_before_it";
+        let probe = after_suspend().arg("true").output();
+        if !probe.is_ok_and(|probe| probe.status.success()) {
+            return println!("SKIPPED {name}: it needs time namespaces");
+        }
+
+        // Before the suspend, the other members prove that the group's time is 0.
+        let offset = -now_us().cast_signed();
+        let (low, high) = (offset, offset);
+        let mut awake = after_suspend();
+        awake.arg(std::env::current_exe().expect("this program"));
+        awake.args(["--exact", "--nocapture", name]);
+        let said = awake.env(IS_AWAKE, "").output().expect("unshare").stderr;
+        let said = String::from_utf8_lossy(&said);
+        let now: u64 = said.parse().expect(&said);
+        let time = Bounds { low, high }.correct(HOUR, now..=now);
+        assert!(time >= HOUR, "it is dated {} µs early", HOUR - time);
+    }
+}

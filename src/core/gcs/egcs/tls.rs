@@ -395,6 +395,8 @@ fn reason(error: &Error) -> AuthError {
 mod tests {
     use super::*;
     use crate::limits::SECRET_BYTES;
+    use rustls::time_provider::TimeProvider;
+    use std::time::Duration;
 
     fn pair(dialer: u8, acceptor: u8) -> (Channel, Channel) {
         let of = |secret| Credentials::of_secrets(&[[secret; SECRET_BYTES]]).unwrap();
@@ -475,6 +477,45 @@ mod tests {
         let ends = talk(&mut dialer, &mut acceptor).map(Result::err);
         assert_eq!(ends, [Some(AuthError::Secret), Some(AuthError::Refused)]);
         assert!(!acceptor.is_up());
+    }
+
+    /// A clock that has begun at zero a minute ago.
+    #[derive(Debug)]
+    struct Unset;
+
+    impl TimeProvider for Unset {
+        fn current_time(&self) -> Option<UnixTime> {
+            Some(UnixTime::since_unix_epoch(Duration::from_secs(60)))
+        }
+    }
+
+    /// The errors of both ends when a member in 1970 dials the other, and when it is dialled.
+    fn meet_in_1970(other: &Credentials) -> [[Option<AuthError>; 2]; 2] {
+        let mut early = Credentials::of_secrets(&[[1; SECRET_BYTES]]).unwrap();
+        Arc::make_mut(&mut early.client).time_provider = Arc::new(Unset);
+        Arc::make_mut(&mut early.server).time_provider = Arc::new(Unset);
+        [(&early, other), (other, &early)].map(|(dialer, acceptor)| {
+            let mut dialer = Channel::dial(dialer).unwrap();
+            talk(&mut dialer, &mut Channel::accept(acceptor).unwrap()).map(Result::err)
+        })
+    }
+
+    #[test]
+    fn a_member_whose_clock_is_in_1970_is_heard() {
+        let other = Credentials::of_secrets(&[[1; SECRET_BYTES]]).unwrap();
+        assert_eq!(meet_in_1970(&other), [[None; 2]; 2]);
+    }
+
+    #[test]
+    fn both_ends_blame_the_dates_for_a_certificate_that_is_not_yet_valid() {
+        let authority = authority(&[1; SECRET_BYTES]).unwrap();
+        let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+        let mut params = CertificateParams::new([NAME.to_owned()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(2020, 1, 1);
+        let own = params.signed_by(&key, &authority).unwrap();
+        let text = [own.pem(), authority.pem(), key.serialize_pem()].concat();
+        let other = Credentials::of_pem(&text).unwrap();
+        assert_eq!(meet_in_1970(&other), [[Some(AuthError::Dates); 2]; 2]);
     }
 
     #[test]
