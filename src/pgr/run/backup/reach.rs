@@ -110,8 +110,8 @@ impl Reader<'_> {
     }
 }
 
-/// Bisects so many segments. GIDs rise along them, but some have no commit. `read` gives the commits
-/// of one, and perhaps those of the next.
+/// Bisects so many segments. GIDs rise along them, but some have no commit. `read` gives the
+/// commits of one, and perhaps those of the next.
 fn search(
     gid: u64,
     count: usize,

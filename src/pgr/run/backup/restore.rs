@@ -143,7 +143,7 @@ impl<'a> Restore<'a> {
         Ok(all)
     }
 
-    /// Fails if recovery has ended before the goal, or after it. `scratch` is a folder that does not exist.
+    /// Fails if recovery has ended before or after the goal. The folder `scratch` must not exist.
     pub fn check(&self, recovered: &mut Connection, scratch: &Path) -> Result<()> {
         let step = "checking the restored data";
         if let Goal::Time(target) = self.goal
