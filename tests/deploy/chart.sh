@@ -263,8 +263,10 @@ spread() {
 		>"$work/scheduler.log" 2>&1 &
 	for i in 1 2 3 4; do
 		control kubectl create --validate=false -f - <<YAML || return 1
-{apiVersion: v1, kind: Node, metadata: {name: node$i, labels: {kubernetes.io/hostname: node$i}},
- status: {capacity: {cpu: $((i == 3 ? 64 : 2)), memory: $((i == 3 ? 256 : 4))Gi, pods: 110}}}
+apiVersion: v1
+kind: Node
+metadata: {name: node$i, labels: {kubernetes.io/hostname: node$i}}
+status: {capacity: {cpu: $((i == 3 ? 64 : 2)), memory: $((i == 3 ? 256 : 4))Gi, pods: 110}}
 YAML
 		[ "$i" = 4 ] || control kubectl taint node "node$i" node.kubernetes.io/not-ready- || return 1
 	done

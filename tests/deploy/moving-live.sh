@@ -35,6 +35,9 @@ step "there is an old server" run '
 	pgbench -i -s 5 -U shop "$FROM"
 	psql -v ON_ERROR_STOP=1 -U shop "$FROM" -f more.sql'
 group() { # a digit of its ports
+	local member
+	# These two begin empty, and take a copy.
+	for member in 2 3; do declares "$place/m$1$member.log" Resync; done
 	run "n=$1"'
 	export POSTGRES_PASSWORD=$PGPASSWORD PGR_SECRET=$(openssl rand -hex 32)
 	for i in 1 2 3; do
