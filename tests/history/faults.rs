@@ -147,7 +147,11 @@ impl<'a> Faults<'a> {
                 .ok()
                 .filter(|n| *n == members as i64)
         };
-        wait_for(TIMEOUT * 3, holds).expect(condition);
+        wait_for(TIMEOUT * 3, holds).unwrap_or_else(|| {
+            let sql = "SELECT json_agg(l)::text FROM pg_stat_get_replication_leases() l";
+            let seen = query_one::<String>(member, "postgres", sql);
+            panic!("not {members} with {condition}: {seen:?}")
+        });
     }
 
     /// Fails unless clients use loans, where the level has any.
