@@ -101,9 +101,9 @@ fn so_does_a_group_with_one_bad_link_after_the_other() {
 fn so_does_a_group_with_a_slow_disk() {
     network::enter_own().unwrap_or_else(|e| panic!("{e}"));
     let group = Group::of_three();
-    if let Some(third) = MemberOnDisk::restart(&group.servers[2]) {
+    if let Some(members) = MemberOnDisk::restart_all(&group.servers) {
         keeps_promises("slow-disk", &group, &level::chosen()[..1], |faults| {
-            faults.slow_disk(rounds(), &third)
+            faults.slow_disk(rounds(), &members[2])
         });
     }
 }

@@ -224,17 +224,24 @@ pub struct MemberOnDisk<'a> {
 }
 
 impl<'a> MemberOnDisk<'a> {
-    /// Restarts the member on such a disk, or says why the test is skipped.
-    pub fn restart(server: &'a Server) -> Option<MemberOnDisk<'a>> {
+    /// Restarts each member on such a disk, or says why the test is skipped.
+    ///
+    /// All need one. On a busy machine even its quick flushes take milliseconds, so the only member
+    /// that had one would stay late among members whose data is in memory.
+    pub fn restart_all(servers: &'a [Server]) -> Option<Vec<MemberOnDisk<'a>>> {
         is_possible()
             .map_err(|why| eprintln!("skipped: {why}"))
             .ok()?;
+        Some(servers.iter().map(MemberOnDisk::restart).collect())
+    }
+
+    fn restart(server: &'a Server) -> MemberOnDisk<'a> {
         server.stop(StopMode::Fast).expect("stop");
         let disk = Disk::under(&server.data);
         let member = MemberOnDisk { server, disk };
         server.start(crate::TIMEOUT).expect("start");
         local_group::status::wait_online(server, crate::TIMEOUT).expect("online");
-        Some(member)
+        member
     }
 
     /// Makes flushes slow enough for late promises, but not for the state `lagging`.

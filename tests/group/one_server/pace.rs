@@ -90,9 +90,10 @@ fn a_distant_member_gives_its_lease_back_unless_a_setting_pins_it() {
 #[test]
 fn a_member_with_a_slow_disk_has_no_lease_until_that_is_quick_again() {
     let group = three("pace-disk", TABLE);
-    let Some(third) = MemberOnDisk::restart(&group.servers[2]) else {
+    let Some(members) = MemberOnDisk::restart_all(&group.servers) else {
         return;
     };
+    let third = &members[2];
     write_until(&group, [1, 2], LEASES, "yes yes yes");
     third.slow_down();
     write_until(&group, [1, 2], LEASES, "yes yes late");
