@@ -11,17 +11,24 @@ const ALL_ONLINE: &str =
     "SELECT (count(*) = 3)::int4 FROM pg_stat_replication_health WHERE state = 'online'";
 const OID: u32 = 70_000;
 const ROWS: i64 = 12_000;
+const BATCH: i64 = 500;
 
 fn with_model(name: &str) -> TestGroup {
     let group = whole(name, 3, "", "CREATE EXTENSION injection_points");
     group.execute(1, "CREATE DATABASE model");
-    let fill = format!(
-        "CREATE TABLE t (id serial PRIMARY KEY, v text) WITH (fillfactor = 10);
-        INSERT INTO t (v) SELECT repeat('x', 250) FROM generate_series(1, {ROWS})"
+    let mut client = connect(&group, 1, "model");
+    run(
+        &mut client,
+        "CREATE TABLE t (id serial PRIMARY KEY, v text) WITH (fillfactor = 10)",
     );
-    run(&mut connect(&group, 1, "model"), &fill);
-    // CREATE DATABASE does not wait for a member that lags.
-    group.wait_in_step(TIMEOUT).expect("in step");
+    // CREATE DATABASE does not wait for a member that lags. On a busy machine, one transaction with
+    // all rows makes a member lag, and the others may hear of that only after it has caught up.
+    let fill =
+        format!("INSERT INTO t (v) SELECT repeat('x', 250) FROM generate_series(1, {BATCH})");
+    for _ in 0..ROWS / BATCH {
+        run(&mut client, &fill);
+        group.wait_in_step(TIMEOUT).expect("in step");
+    }
     await_any(&mut group.client(1), ALL_ONLINE);
     group
 }
