@@ -317,8 +317,11 @@ pub const NOWAIT_SILENCE_TICKS: u32 = 20;
 pub const SKIP_SILENCE_TICKS: u32 = 5;
 /// LOCK NOWAIT keeps out other sessions for so long at a time, while it waits for ending holders.
 pub const NOWAIT_HOLD_TIME: Duration = Duration::from_millis(100);
-/// `lock_timeout` ends the wait of NOWAIT for an ending holder, but not before this time. It must
-/// not end the round trip for a lock that is free.
+/// NOWAIT waits so long for an ending holder, whose member then counts as silent. That is longer
+/// than an election and an expulsion take.
+pub const NOWAIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// `lock_timeout` takes the place of that time, but not below this one. It must not end the round
+/// trip for a lock that is free.
 pub const NOWAIT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// A member loses its locks after so many ticks of silence.
 pub const EXPEL_TICKS: u32 = 30;

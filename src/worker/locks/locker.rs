@@ -120,7 +120,7 @@ impl Backend for Process {
             }
             Note::GaveUp => elog::log(
                 sys::WARNING,
-                "the lock counts as taken because lock_timeout is over, although its holder may have ended",
+                "the lock counts as taken because a member lags, although its holder may have ended",
             ),
             Note::Trip => group_locks::set_counts_trips(true),
             Note::LoanUse => drop(shmem::sessions().counters.loan_uses.fetch_add(1, Relaxed)),

@@ -36,6 +36,7 @@ const SKIPPED: [(&str, &str); 2] = [
     ),
 ];
 const PAST_READER: (&str, &str) = ("BEGIN; LOCK read NOWAIT; SELECT 1; ROLLBACK", "1");
+const GAVE_UP: &str = "the lock counts as taken because a member lags";
 
 fn group(name: &str) -> TestGroup {
     with_home(name, &format!("{TABLE} {OBJECTS}"))
@@ -254,11 +255,7 @@ fn a_commit_that_stands_still_holds_up_only_those_who_need_its_end() {
         assert_eq!(number(&mut impatient, ending), 0);
         fails(&mut impatient, "BEGIN; LOCK read NOWAIT", "55P03");
         let log = group.servers[2].log_tail(50);
-        assert_eq!(
-            log.matches("because lock_timeout is over").count(),
-            2,
-            "{log}"
-        );
+        assert_eq!(log.matches(GAVE_UP).count(), 2, "{log}");
         // A NOWAIT that waits for the end lets a reader in, and is refused while that one runs.
         let mut reader = bounded(1);
         let found = outcome_beside(&group, 3, PAST_READER.0, || {
@@ -269,6 +266,41 @@ fn a_commit_that_stands_still_holds_up_only_those_who_need_its_end() {
         let found = outcome_beside(&group, 3, PAST_READER.0, || drop(held));
         assert_eq!(found, PAST_READER.1);
     });
+}
+
+#[test]
+fn nowait_does_not_wait_for_ever_for_a_commit_that_stands_still() {
+    let group = group("endings-bounded");
+    let mut rival = session(&group, 2, &format!("{HOLD}; INSERT INTO log VALUES (1)"));
+    let advisory = TOLD[1].0;
+    let refused = [
+        (1, advisory, "f"),
+        (3, advisory, "f"),
+        (1, TOLD[3].0, "55P03"),
+        (3, PAST_READER.0, "55P03"),
+    ];
+    std::thread::scope(|scope| {
+        let _held = Held::commits(&group, 2);
+        scope.spawn(|| run(&mut rival, "COMMIT"));
+        for asker in [0, 2] {
+            group.await_own(&group.servers[asker], "SELECT count(*) FROM log", 1);
+        }
+        let group = &group;
+        let askers = refused.map(|(asker, sql, _)| {
+            let bounded = format!("SET statement_timeout = '60s'; {sql}");
+            scope.spawn(move || outcome_beside(group, asker, &bounded, || ()))
+        });
+        let found = askers.map(|asker| asker.join().expect("a session"));
+        assert_eq!(found, refused.map(|(.., wanted)| wanted));
+    });
+    for asker in [0, 2] {
+        let log = group.servers[asker].log_tail(100);
+        assert_eq!(log.matches(GAVE_UP).count(), 2, "{log}");
+    }
+    // The requests that were given up have left nothing behind.
+    for (sql, wanted) in TOLD {
+        assert_eq!(outcome_beside(&group, 3, sql, || ()), wanted, "{sql}");
+    }
 }
 
 #[test]

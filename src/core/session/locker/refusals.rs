@@ -4,7 +4,7 @@
 use super::Locker;
 use super::backend::{Awaited, Backend, Note, Result};
 use super::state::Refusal;
-use crate::limits::NOWAIT_TIMEOUT_MIN;
+use crate::limits::{NOWAIT_TIMEOUT, NOWAIT_TIMEOUT_MIN};
 use crate::locks::key::Lock;
 use crate::locks::request::{Doubt, Question};
 use crate::mode::Release;
@@ -13,8 +13,8 @@ use std::time::Duration;
 impl<B: Backend> Locker<B> {
     /// How long a request that does not wait may still wait for ending holders.
     pub(super) fn patience(&self) -> Option<Duration> {
-        let timeout = (self.0.lock_timeout()).filter(|_| self.0.refusal() == Some(Refusal::Tells));
-        timeout.map(|timeout| timeout.max(NOWAIT_TIMEOUT_MIN))
+        let timeout = self.0.lock_timeout().unwrap_or(NOWAIT_TIMEOUT);
+        (self.0.refusal() == Some(Refusal::Tells)).then(|| timeout.max(NOWAIT_TIMEOUT_MIN))
     }
 
     /// Called before the question with this number is sent, which does not wait for its locks.
