@@ -13,7 +13,8 @@ mod overlap;
 mod scripts;
 mod stored;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use support::links::Links;
 use support::wanted;
 
 /// Runs the part of this suite whose name follows.
@@ -26,6 +27,12 @@ const WRITES_FOR_LOAN: u64 = 100;
 fn main() {
     let is_wanted = wanted::names();
     let mut tap = Tap::default();
+    if let Some(round_trip) = number("ROUND_TRIP") {
+        let Some(links) = Links::lay() else {
+            return println!("1..0 # SKIP only root can delay the network");
+        };
+        links.delay_all(Duration::from_millis(round_trip));
+    }
     if is_wanted("concurrent") {
         concurrent::test(&mut tap);
     }

@@ -44,7 +44,10 @@ pub enum Trouble {
 type Ways = Box<dyn Fn(usize, usize) -> bool + Send + Sync>;
 
 /// The links of all groups that this thread starts afterwards.
-pub struct Links(Arc<RwLock<Option<(Trouble, Ways)>>>);
+pub struct Links {
+    trouble: Arc<RwLock<Option<(Trouble, Ways)>>>,
+    far: DelayLine,
+}
 
 impl Links {
     /// Enters a new network namespace. Only root may.
@@ -55,9 +58,12 @@ impl Links {
         }
         let device = Arc::new(open_tun(DEVICE));
         route();
-        let (links, line) = (Links(Arc::default()), DelayLine::new());
+        let (state, line, mut rng) = (Arc::default(), DelayLine::new(), Rng::new(1));
         line.set(FAR_ONE_WAY);
-        let (state, mut rng) = (Arc::clone(&links.0), Rng::new(1));
+        let links = Links {
+            trouble: Arc::clone(&state),
+            far: line.clone(),
+        };
         std::thread::spawn(move || {
             hurry();
             let mut thin = BTreeMap::new();
@@ -98,7 +104,7 @@ impl Links {
         trouble: Trouble,
         ways: impl Fn(usize, usize) -> bool + Send + Sync + 'static,
     ) {
-        *self.0.write().expect("no panic") = Some((trouble, Box::new(ways)));
+        *self.trouble.write().expect("no panic") = Some((trouble, Box::new(ways)));
     }
 
     /// Gives it to all ways from and to one member.
@@ -106,9 +112,15 @@ impl Links {
         self.trouble_ways(trouble, move |from, to| from == member || to == member);
     }
 
+    /// Gives all links this round trip, which from now on is also that of [`Trouble::Far`].
+    pub fn delay_all(&self, round_trip: Duration) {
+        self.far.set(round_trip / 2);
+        self.trouble_ways(Trouble::Far, |from, to| from != to);
+    }
+
     /// Ends the trouble.
     pub fn heal(&self) {
-        *self.0.write().expect("no panic") = None;
+        *self.trouble.write().expect("no panic") = None;
     }
 }
 
