@@ -5,7 +5,7 @@
 //! rest, one at a time, so none that stands still holds up the others.
 
 use super::slot_no::SlotNo;
-use super::sync::{AtomicU32, AtomicU64, Ordering::SeqCst};
+use super::sync::{AtomicU32, AtomicU64, Ordering::SeqCst, fence};
 
 /// So few processes are woken sooner by the coordinator itself.
 const DIRECT_MAX: usize = 2;
@@ -33,7 +33,9 @@ impl Relay<'_> {
         for slot in slots {
             self.0[slot.0 as usize / 64].fetch_or(1 << (slot.0 % 64), SeqCst);
         }
-        // Either the process is still asleep, or it has not looked at the bits yet.
+        // Either the process is still asleep, or it has not looked at the bits yet. loom knows that
+        // order only from fences.
+        fence(SeqCst);
         match slots
             .iter()
             .find(|slot| flag_of(**slot).0.load(SeqCst) != 0)
@@ -48,6 +50,7 @@ impl Relay<'_> {
         own.0.store(1, SeqCst);
         sleep();
         own.0.store(0, SeqCst);
+        fence(SeqCst);
         self.pass_on(wake);
     }
 
