@@ -445,19 +445,52 @@ typedef struct Ancestors
 	List	  **found;
 } Ancestors;
 
-/* Is this the plan of a subquery whose rows may not all be read? */
+/* Does a node that runs read all of its input, however few of its own rows are read? */
 static bool
-is_brief_subplan(const PlanState *state, List *subplans, const Bitmapset *brief_ctes)
+reads_input_first(const PlanState *state)
 {
-	foreach_node(SubPlanState, subplan, subplans)
+	if (IsA(state, AggState))
+		return ((Agg *) state->plan)->aggstrategy == AGG_PLAIN ||
+			((Agg *) state->plan)->aggstrategy == AGG_HASHED;
+	return IsA(state, ModifyTableState) || IsA(state, SortState) || IsA(state, HashState);
+}
+
+/* If all rows of a node are read, is it sure to read all rows of this child? */
+static bool
+exhausts(const PlanState *parent, const PlanState *child, const Bitmapset *brief_ctes)
+{
+	foreach_node(SubPlanState, subplan, list_concat_copy(parent->initPlan, parent->subPlan))
 	{
-		if (subplan->planstate != state)
+		if (subplan->planstate != child)
 			continue;
 		if (subplan->subplan->subLinkType == CTE_SUBLINK)
-			return bms_is_member(subplan->subplan->plan_id, brief_ctes);
-		return subplan->subplan->subLinkType != ARRAY_SUBLINK && !subplan->subplan->useHashTable;
+			return !bms_is_member(subplan->subplan->plan_id, brief_ctes);
+		return subplan->subplan->subLinkType == ARRAY_SUBLINK || subplan->subplan->useHashTable;
 	}
-	return false;
+	switch (nodeTag(parent))
+	{
+		case T_NestLoopState:
+			return child == outerPlanState(parent) ||
+				!(((JoinState *) parent)->single_match || ((JoinState *) parent)->jointype == JOIN_ANTI);
+		case T_HashJoinState:
+			/* An empty hash table may end the join. */
+			return child == innerPlanState(parent);
+		case T_AggState:
+		case T_AppendState:
+		case T_GroupState:
+		case T_IncrementalSortState:
+		case T_LockRowsState:
+		case T_MaterialState:
+		case T_MemoizeState:
+		case T_MergeAppendState:
+		case T_ProjectSetState:
+		case T_ResultState:
+		case T_SubqueryScanState:
+		case T_UniqueState:
+			return true;
+		default:
+			return reads_input_first(parent);
+	}
 }
 
 static bool
@@ -476,18 +509,14 @@ find_nodes(PlanState *state, Ancestors *above)
 			below.limit = (LimitState *) parent;
 			below.may_stop_limit = above->may_stop;
 		}
-		below.may_stop |= IsA(parent, LimitState) ||
-			is_brief_subplan(state, parent->initPlan, *above->brief_ctes) ||
-			is_brief_subplan(state, parent->subPlan, *above->brief_ctes);
+		below.may_stop |= !exhausts(parent, state, *above->brief_ctes);
 	}
 	if (IsA(state, CteScanState) && below.may_stop)
 		*above->brief_ctes = bms_add_member(*above->brief_ctes, ((CteScan *) state->plan)->ctePlanId);
 	below.parent = state;
 	below.initplans = list_concat_copy(above->initplans, state->initPlan);
 
-	/* These read all of their input, however few of their own rows are read. */
-	if (IsA(state, ModifyTableState) || IsA(state, SortState) ||
-		(IsA(state, AggState) && ((Agg *) state->plan)->aggstrategy == AGG_PLAIN))
+	if (reads_input_first(state))
 	{
 		below.limit = NULL;
 		below.may_stop = false;

@@ -112,6 +112,8 @@ fn a_claim_locks_no_more_jobs_than_it_reads() {
         format!("WITH free AS ({free} LIMIT 50) {claim} (TABLE free LIMIT 1)"),
         format!("WITH a AS ({free}), b AS MATERIALIZED (TABLE a) {claim} (TABLE b LIMIT 1)"),
         format!("{claim} (SELECT id FROM ({free} LIMIT 50) s LIMIT 1)"),
+        format!("WITH free AS ({free}) {claim} 5 AND id IN (TABLE free)"),
+        format!("WITH free AS ({free}) {claim} 6 AND EXISTS (TABLE free)"),
     ]) {
         let next = beside(&group, &sql, || {
             number(&mut group.client(3), &format!("{free} LIMIT 1"))
