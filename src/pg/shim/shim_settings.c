@@ -12,12 +12,15 @@
 #include "catalog/pg_authid.h"
 #include "catalog/pg_index.h"
 #include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
 #include "nodes/pg_list.h"
 #include "storage/lwlock.h"
+#include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
 #include "utils/plancache.h"
 #include "utils/rel.h"
+#include "utils/syscache.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
@@ -59,6 +62,57 @@ pgr_shim_has_own_method(Relation index)
 }
 
 static bool
+is_foreign_function(Oid function, void *unused)
+{
+	return function >= FirstGenbkiObjectId;
+}
+
+/* False only of what is known to run nothing but PostgreSQL's own code. */
+static bool
+calls_foreign_code(Node *node, void *unused)
+{
+	if (node == NULL)
+		return false;
+	switch (nodeTag(node))
+	{
+		case T_List:
+			break;
+		case T_ArrayExpr:
+		case T_BoolExpr:
+		case T_BooleanTest:
+		case T_CoalesceExpr:
+		case T_CollateExpr:
+		case T_Const:
+		case T_DistinctExpr:
+		case T_FuncExpr:
+		case T_NullTest:
+		case T_OpExpr:
+		case T_RelabelType:
+		case T_ScalarArrayOpExpr:
+		case T_Var:
+			/* Text search calls the parsers and dictionaries of extensions. */
+			if (exprType(node) == REGCONFIGOID || exprType(node) == REGDICTIONARYOID ||
+				!pgr_is_inert_type(exprType(node)) ||
+				check_functions_in_node(node, is_foreign_function, NULL))
+				return true;
+			break;
+		default:
+			return true;
+	}
+	return expression_tree_walker(node, calls_foreign_code, NULL);
+}
+
+/* Reads the stored form, because the relation cache would evaluate constant calls. */
+static bool
+computes_by_foreign_code(Relation index, AttrNumber column)
+{
+	bool		is_null;
+	Datum		tree = SysCacheGetAttr(INDEXRELID, index->rd_indextuple, column, &is_null);
+
+	return !is_null && calls_foreign_code(stringToNode(TextDatumGetCString(tree)), NULL);
+}
+
+static bool
 runs_foreign_code(Oid relid, bool computes)
 {
 	Relation	rel = OidIsValid(relid) ? try_relation_open(relid, AccessShareLock) : NULL;
@@ -71,7 +125,8 @@ runs_foreign_code(Oid relid, bool computes)
 	{
 		/* VACUUM summarizes the new pages of a BRIN index. */
 		if (computes || rel->rd_rel->relam == BRIN_AM_OID)
-			runs |= pgr_shim_is_computed(rel) || !pgr_is_inert_index(rel);
+			runs |= computes_by_foreign_code(rel, Anum_pg_index_indexprs) ||
+				computes_by_foreign_code(rel, Anum_pg_index_indpred) || !pgr_is_inert_index(rel);
 	}
 	else if (rel->rd_rel->relkind != RELKIND_PARTITIONED_INDEX)
 	{

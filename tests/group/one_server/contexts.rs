@@ -221,6 +221,7 @@ fn a_custom_parameter_travels_only_where_code_may_read_it() {
     for sql in [
         "CREATE INDEX plain ON t (id)",
         "CREATE INDEX CONCURRENTLY ON t (id)",
+        "CREATE INDEX ON t (abs(id + 1)) WHERE id IS NOT NULL AND id IN (1, 2)",
         "REINDEX TABLE t",
         "REINDEX TABLE CONCURRENTLY t",
         "VACUUM ANALYZE t",
