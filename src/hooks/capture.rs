@@ -7,7 +7,7 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::sys;
 use crate::worker::foreign;
 use crate::worker::locks::{catalog_rows, rows};
-use crate::worker::{self, large, unlogged};
+use crate::worker::{self, group_xid, large, unlogged};
 use pgr_core::changeset::entry::TruncateOptions;
 use std::ffi::{CStr, c_char, c_int};
 
@@ -20,6 +20,12 @@ pub(super) fn capture(body: impl FnOnce() -> Result<()>) {
             _ => captured,
         }
     });
+}
+
+/// Like [`capture`], for a write that may be the transaction's first, and no query's.
+fn capture_write(body: impl FnOnce() -> Result<()>) {
+    capture(body);
+    boundary(group_xid::after_write);
 }
 
 #[unsafe(no_mangle)]
@@ -37,7 +43,7 @@ unsafe extern "C" fn pgr_do_capture_insert(
         )
     };
     boundary(|| worker::ahead::before_new(rel, stored));
-    capture(|| change::insert(rel, stored, original));
+    capture_write(|| change::insert(rel, stored, original));
 }
 
 #[unsafe(no_mangle)]
@@ -77,14 +83,14 @@ unsafe extern "C" fn pgr_do_capture_update(
             Tuple::from_raw(original),
         )
     };
-    capture(|| change::update(rel, old, new, original, key_intact));
+    capture_write(|| change::update(rel, old, new, original, key_intact));
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_capture_delete(rel: sys::Relation, old: sys::HeapTuple, moved: bool) {
     // SAFETY: during this call, the relation is open and the tuple stays in place.
     let (rel, old) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(old)) };
-    capture(|| change::delete(rel, old, moved));
+    capture_write(|| change::delete(rel, old, moved));
 }
 
 #[unsafe(no_mangle)]
@@ -159,5 +165,5 @@ unsafe extern "C" fn pgr_do_capture_message(
             std::slice::from_raw_parts(content.cast(), size),
         )
     };
-    capture(|| message::message(prefix, content));
+    capture_write(|| message::message(prefix, content));
 }

@@ -31,7 +31,7 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, local, names, query, shmem, sys};
 use crate::process::{databases, left, membership};
 use crate::worker::locks::locker::{LOCKER, run};
-use crate::worker::{consistency, fairness, reservation};
+use crate::worker::{consistency, fairness, group_xid, reservation};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
 use nodes::{has_option, node, nodes};
@@ -118,7 +118,7 @@ unsafe extern "C" fn process_utility(
                 captured_schema::query_ended()?;
             }
             scope::end();
-            Ok(())
+            group_xid::after_write()
         }),
     }
 }

@@ -6,6 +6,7 @@
 
 use super::state;
 use super::{barrier, detached, errors, fresh, trips};
+use crate::capture::scope::{self, Scope};
 use crate::capture::transaction::{self as captured, Extent, Pending};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
@@ -103,6 +104,20 @@ pub fn before_write() -> Result<()> {
         && shmem::group().is_online();
     match is_due {
         true => number().map(drop),
+        false => Ok(()),
+    }
+}
+
+/// The same for writes that no query makes: a large object's, a message, and a schema change
+/// when its statement has ended. Maintenance gets no id.
+pub fn after_write() -> Result<()> {
+    let is_due = guc::has_early_xids()
+        && scope::current() == Scope::Open
+        && backend::is_client()
+        && !transaction::in_vacuum()
+        && captured::extent() == Extent::Changes;
+    match is_due {
+        true => before_write(),
         false => Ok(()),
     }
 }

@@ -8,7 +8,7 @@ use super::targets::{
 use crate::capture::transaction;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{extensions, names, sys};
-use crate::worker::{consistency, reservation};
+use crate::worker::{consistency, group_xid, reservation};
 use Classification::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::CStr;
@@ -106,6 +106,9 @@ pub(super) fn verdict(
                     consistency::before_snapshot()?;
                 } else {
                     consistency::before_statement_without_snapshot()?;
+                }
+                if (*statement).type_ == sys::T_TruncateStmt {
+                    group_xid::before_write()?;
                 }
                 Allowed
             }
