@@ -317,11 +317,11 @@ pub const NOWAIT_SILENCE_TICKS: u32 = 20;
 pub const SKIP_SILENCE_TICKS: u32 = 5;
 /// LOCK NOWAIT keeps out other sessions for so long at a time, while it waits for ending holders.
 pub const NOWAIT_HOLD_TIME: Duration = Duration::from_millis(100);
-/// NOWAIT waits so long for an ending holder, whose member then counts as silent. That is longer
-/// than an election and an expulsion take.
+/// NOWAIT waits so long for an ending holder, whose member then counts as silent, and so long for
+/// its own member to show the last holder's commit.
 pub const NOWAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// `lock_timeout` takes the place of that time, but not below this one. It must not end the round
-/// trip for a lock that is free.
+/// SKIP LOCKED waits so long for ending holders. NOWAIT waits at least so long, whatever
+/// `lock_timeout` is.
 pub const NOWAIT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// A member loses its locks after so many ticks of silence.
 pub const EXPEL_TICKS: u32 = 30;

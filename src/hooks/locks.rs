@@ -12,7 +12,7 @@ use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
 use crate::worker::ahead;
 use crate::worker::locks::rows::{self, Policy};
-use crate::worker::locks::{catalog_rows, catalogs, objects, refusals};
+use crate::worker::locks::{catalog_rows, catalogs, objects, prepared, refusals};
 use pgr_core::session::locker::state::Refusal;
 use std::ffi::{c_char, c_int};
 
@@ -45,7 +45,9 @@ extern "C" fn pgr_do_lock(
         false => objects::before_lock(tag, mode, is_session, !dont_wait),
     };
     boundary(|| match dont_wait {
-        true => refusals::confirming(Refusal::Tells, ask),
+        true => refusals::confirming(Refusal::Tells, || {
+            Ok(ask()? && prepared::before_try(tag, mode).map(|()| true)?)
+        }),
         false => ask(),
     })
 }

@@ -68,6 +68,7 @@ fn wait_for(awaited: Awaited) -> Wait {
         Awaited::Prefetch => Wait::on(sys::WAIT_EVENT_REPLICATION_ANSWER),
         Awaited::Values => Wait::on(sys::WAIT_EVENT_REPLICATION_SEQUENCE),
         Awaited::FencingToken => Wait::on(sys::WAIT_EVENT_REPLICATION_LEASE).woken_by(Topic::Group),
+        Awaited::Commit(gid) => Wait::on(sys::WAIT_EVENT_REPLICATION_APPLY).woken_at(gid),
         Awaited::Ending => {
             Wait::on(sys::WAIT_EVENT_REPLICATION_LOCK_RELEASE).woken_by(Topic::Transactions)
         }

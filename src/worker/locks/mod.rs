@@ -13,7 +13,7 @@ pub mod locker;
 pub mod maintenance_workers;
 pub mod objects;
 pub mod prefetch;
-mod prepared;
+pub mod prepared;
 pub mod refusals;
 pub mod rows;
 pub mod session;

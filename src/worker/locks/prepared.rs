@@ -6,16 +6,22 @@
 //! Verdicts rely on [`before_keys`] as they do on the group's locks, which such a transaction has
 //! given up. The other waits only spare the session a 40001.
 
-use super::locker::LOCKER;
+use super::locker::{LOCKER, run};
+use super::session::with;
 use crate::capture::{prepare, role_names, table_lock};
 use crate::pg::guard::Result;
+use crate::pg::guc::Reads;
 use crate::pg::schema::{self, Object};
-use crate::pg::{relation, sys, two_phase};
+use crate::pg::{news, relation, sys, two_phase, victim};
+use crate::process::disks::is_stalled;
 use crate::process::membership;
 use crate::worker::barrier::{self, Holder};
+use crate::worker::fresh;
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::ids::Gid;
 use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::request::WaitPolicy;
+use pgr_core::session::locker::backend::Backend;
 use pgr_core::writeset::database::scoped_hash;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
@@ -79,12 +85,37 @@ impl Probe {
     fn pass(self, waits: bool) -> Result<bool> {
         while let Some(gid) = self.holder()? {
             if !waits {
-                return Ok(false);
+                return Ok(await_decisions()? && self.holder()?.is_none());
             }
             prepare::await_end(gid)?;
         }
         Ok(true)
     }
+}
+
+/// Called before a client is refused a lock of a prepared transaction. Another member may show its
+/// decision already, so this one catches up. Returns false if it has not tried.
+fn await_decisions() -> Result<bool> {
+    if LOCKER.0.refusal().is_none() {
+        return Ok(false);
+    }
+    // One answer serves until the session can learn something, however many rows it skips.
+    if with(|s| s.decisions_at) != Some(news::count()) {
+        if let Some(gid) = barrier::acknowledged(Reads::Before, is_stalled)? {
+            run(LOCKER.accept_grant(gid, WaitPolicy::Try {}))?;
+        }
+        with(|s| s.decisions_at = Some(news::count()));
+    }
+    // A helper shows the commit before it releases the locks.
+    fresh::await_invalidations().map(|()| true)
+}
+
+/// Called before PostgreSQL's lock manager is asked for a lock without waiting.
+pub fn before_try(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
+    if two_phase::has_any() && victim::blockers(tag, mode)?.prepared {
+        await_decisions()?;
+    }
+    Ok(())
 }
 
 /// Called before a table is locked for changes or locks of its rows. Returns false if the session

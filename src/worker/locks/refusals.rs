@@ -31,7 +31,8 @@ pub(super) fn await_weak_holders(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         return Ok(());
     }
     let holders = victim::blockers(tag, mode)?.running.into_iter();
-    run(LOCKER.await_ending(holders.map(|h| h.process.cast_unsigned()).collect(), false))
+    let slots = holders.map(|h| h.process.cast_unsigned()).collect();
+    run(LOCKER.await_ending(slots, false)).map(drop)
 }
 
 /// Called when the transaction waits for no session any more, before anything reveals its end.

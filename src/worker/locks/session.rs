@@ -26,6 +26,8 @@ pub(super) struct Session {
     pub(super) transaction: Transaction,
     /// What the client would notice if the lock that it is asking for were refused.
     pub(super) refusal: Option<Refusal>,
+    /// The count of news when it last caught up with the decisions of prepared transactions.
+    pub(super) decisions_at: Option<u64>,
     /// The number of rows that the client's request has changed or locked.
     pub(super) locked_rows: StatementCount,
     /// Whether it is releasing all its advisory locks.
@@ -99,6 +101,7 @@ thread_local! {
             locker: State::NEW,
             transaction: Transaction::new(),
             refusal: None,
+            decisions_at: None,
             locked_rows: StatementCount::ZERO,
             unlocks_all: false,
             unasked: Vec::new(),

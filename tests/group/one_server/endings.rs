@@ -2,7 +2,8 @@
 
 use super::trips::with_home;
 use super::{
-    TABLE, Waiting, await_any, fails, go_on, number, outcome_beside, run, session, watcher,
+    TABLE, Waiting, await_any, fails, go_on, number, outcome, outcome_beside, run, session,
+    watcher, whole,
 };
 use crate::held::{Held, await_waiting};
 use local_group::server::{StopMode, wait_for};
@@ -278,6 +279,15 @@ fn nowait_does_not_wait_for_ever_for_a_commit_that_stands_still() {
         (3, advisory, "f"),
         (1, TOLD[3].0, "55P03"),
         (3, PAST_READER.0, "55P03"),
+        // The holder's member does not show the commit.
+        (2, advisory, "f"),
+        (2, TOLD[0].0, "55P03"),
+        (
+            2,
+            "SELECT id FROM t WHERE id = 1 FOR UPDATE SKIP LOCKED",
+            "",
+        ),
+        (2, TOLD[2].0, "55P03"),
     ];
     std::thread::scope(|scope| {
         let _held = Held::commits(&group, 2);
@@ -285,21 +295,100 @@ fn nowait_does_not_wait_for_ever_for_a_commit_that_stands_still() {
         for asker in [0, 2] {
             group.await_own(&group.servers[asker], "SELECT count(*) FROM log", 1);
         }
-        let group = &group;
         let askers = refused.map(|(asker, sql, _)| {
             let bounded = format!("SET statement_timeout = '60s'; {sql}");
-            scope.spawn(move || outcome_beside(group, asker, &bounded, || ()))
+            let mut client = watcher(&group, asker);
+            scope.spawn(move || outcome(&client.simple_query(&bounded)))
         });
         let found = askers.map(|asker| asker.join().expect("a session"));
         assert_eq!(found, refused.map(|(.., wanted)| wanted));
+    });
+    for (server, warnings) in group.servers.iter().zip([2, 4, 2]) {
+        let log = server.log_tail(100);
+        assert_eq!(log.matches(GAVE_UP).count(), warnings, "{log}");
+    }
+    // The requests that were given up have left nothing behind.
+    for (sql, wanted) in TOLD {
+        assert_eq!(outcome_beside(&group, 3, sql, || ()), wanted, "{sql}");
+    }
+}
+
+#[test]
+fn a_statement_waits_once_for_a_rollback_that_stands_still() {
+    let group = group("endings-impatient");
+    let many = "SELECT pg_advisory_xact_lock(g) FROM generate_series(1, 50) g";
+    // A wait for each lock would exceed the time of the statement.
+    let tries = "SET lock_timeout = 1; SET statement_timeout = '60s';
+        SELECT count(*) FROM generate_series(1, 53) g WHERE pg_try_advisory_xact_lock(g)";
+    let skips = "SET statement_timeout = '60s';
+        SELECT count(*) FROM (SELECT FROM t ORDER BY id FOR UPDATE SKIP LOCKED) s";
+    let hold = format!("BEGIN; SELECT FROM t WHERE id = 2 FOR UPDATE; {many}");
+    let mut rival = session(&group, 2, &hold);
+    std::thread::scope(|scope| {
+        const POINT: &str = "replication-lock-release";
+        let stop = format!(
+            "SELECT injection_points_set_local(), injection_points_attach('{POINT}', 'wait')"
+        );
+        run(&mut rival, &stop);
+        scope.spawn(|| run(&mut rival, "ROLLBACK"));
+        await_waiting(&group, 2, POINT);
+        let found =
+            [1, 3].map(|asker| [tries, skips].map(|sql| outcome_beside(&group, asker, sql, || ())));
+        go_on(&group, 2, POINT);
+        assert_eq!(found, [["3", "9"]; 2]);
     });
     for asker in [0, 2] {
         let log = group.servers[asker].log_tail(100);
         assert_eq!(log.matches(GAVE_UP).count(), 2, "{log}");
     }
-    // The requests that were given up have left nothing behind.
-    for (sql, wanted) in TOLD {
-        assert_eq!(outcome_beside(&group, 3, sql, || ()), wanted, "{sql}");
+}
+
+#[test]
+fn a_free_lock_is_not_refused_while_its_home_is_silent() {
+    let group = group("endings-free");
+    let askers = [0, 1, 2].map(|n| (session(&group, 2, "SET lock_timeout = 1"), TOLD[n].0));
+    group.servers[0].signal_all(Signal::SIGSTOP).expect("stop");
+    let threads = askers
+        .map(|(mut client, sql)| std::thread::spawn(move || outcome(&client.simple_query(sql))));
+    let found = threads.map(|thread| thread.join().expect("a session"));
+    group.servers[0].signal_all(Signal::SIGCONT).expect("go on");
+    assert_eq!(found, ["2", "t", "1"]);
+    group.allow_lost_locks();
+}
+
+#[test]
+fn a_decision_that_another_member_shows_has_ended_the_prepared_transaction() {
+    let init = format!("{TABLE} {OBJECTS}");
+    let group = whole(
+        "endings-prepared",
+        3,
+        "max_prepared_transactions = 1\n",
+        &init,
+    );
+    let prepare = format!("{HOLD}; PREPARE TRANSACTION 'p'");
+    let count = "SELECT count(*) FROM pg_prepared_xacts";
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationApply'";
+    for end in ["COMMIT PREPARED 'p'", "ROLLBACK PREPARED 'p'"] {
+        for (sql, wanted) in TOLD.into_iter().chain(SKIPPED) {
+            // Such a session does not wait for its member by itself.
+            let sql = format!("SET replication_consistency = eventual; {sql}");
+            let mut rival = session(&group, 2, &prepare);
+            group.await_own(&group.servers[2], count, 1);
+            assert_ne!(outcome_beside(&group, 3, &sql, || ()), wanted, "{sql}");
+            let (mut asker, mut watcher) = (group.client(3), watcher(&group, 3));
+            let held = Held::helpers(&group, 3);
+            group.execute(1, "INSERT INTO log VALUES (1)");
+            run(&mut rival, end);
+            let found = std::thread::scope(|scope| {
+                let query = scope.spawn(|| outcome(&asker.simple_query(&sql)));
+                let is_due =
+                    || (query.is_finished() || number(&mut watcher, waits) > 0).then_some(());
+                wait_for(TIMEOUT, is_due).expect(waits);
+                drop(held);
+                query.join().expect("a session")
+            });
+            assert_eq!(found, wanted, "{sql}, after {end}");
+        }
     }
 }
 

@@ -245,16 +245,20 @@ fn outcome_beside(group: &TestGroup, member: usize, sql: &str, meanwhile: impl F
         let is_due = || (query.is_finished() || number(&mut watcher, &waits) > 0).then_some(());
         wait_for(TIMEOUT, is_due).expect(sql);
         meanwhile();
-        let outcome = query.join().expect("a session");
-        let value = |message: &SimpleQueryMessage| match message {
-            SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
-            _ => None,
-        };
-        match &outcome {
-            Ok(messages) => messages.iter().rev().find_map(value).unwrap_or_default(),
-            Err(_) => code(&outcome).to_owned(),
-        }
+        outcome(&query.join().expect("a session"))
     })
+}
+
+/// The first value of the last row, or the SQLSTATE of an error.
+fn outcome(result: &Result<Vec<SimpleQueryMessage>, postgres::Error>) -> String {
+    let value = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+        _ => None,
+    };
+    match result {
+        Ok(messages) => messages.iter().rev().find_map(value).unwrap_or_default(),
+        Err(_) => code(result).to_owned(),
+    }
 }
 
 /// Runs `work` in so many sessions on each member at once. It gets the number of its session.

@@ -1,7 +1,7 @@
 //! Questions for locks, and the waits for their answers.
 
 use super::Locker;
-use super::backend::{Awaited, Backend, Failure, Note, Result};
+use super::backend::{Awaited, Backend, Failure, Result};
 use crate::ids::Gid;
 use crate::locks::job::Job;
 use crate::locks::key::{Lock, Mode, Space};
@@ -126,7 +126,7 @@ impl<B: Backend> Locker<B> {
             }
             _ => None,
         };
-        if wait_policy(question) == Some(WaitPolicy::Try {}) {
+        if wait_policy(question) == Some(WaitPolicy::Try {}) && timeout.is_some() {
             self.doubt(number, lock.key.space.is_advisory());
         }
         let own = self.0.backend_state(self.0.slot());
@@ -177,9 +177,8 @@ impl<B: Backend> Locker<B> {
                 Some(Answer::Busy {} | Answer::Value { .. }) => return Ok(Outcome::Busy),
                 None if !self.0.is_granting() => return Ok(Outcome::Closed),
                 None if left().is_zero() && wait_policy(question) == Some(WaitPolicy::Try {}) => {
-                    self.give_up();
-                    self.0.note(Note::GaveUp);
-                    return Ok(Outcome::Busy);
+                    self.lose_patience();
+                    return Ok(Outcome::Again);
                 }
                 None if left().is_zero() => return Err(self.0.error(Failure::Timeout)),
                 // A release would withdraw the question.
@@ -220,15 +219,22 @@ impl<B: Backend> Locker<B> {
             self.release_prefetched();
             self.0.before_wait()?;
         }
-        (self.ask(question(wait_policy), lock, fencing_token, timeout)).await
+        let outcome = (self.ask(question(wait_policy), lock, fencing_token, timeout)).await?;
+        let lacks_doubt = wait_policy == (WaitPolicy::Try {}) && timeout.is_none();
+        if outcome == Outcome::Busy && lacks_doubt && self.0.refusal().is_some() {
+            self.warn_of_refusal();
+        }
+        Ok(outcome)
     }
 
     /// Asks for locks at their home, unless the session can take them by itself. `lock_timeout`
     /// counts only if they are not free.
     pub(super) async fn acquire(&self, request: Acquire, fencing_token: u64) -> Result<Outcome, B> {
         let space = request.locks.space();
-        if request.wait_policy == (WaitPolicy::Try {}) {
-            self.await_holders(&request.locks).await?;
+        if request.wait_policy == (WaitPolicy::Try {})
+            && !self.await_holders(&request.locks).await?
+        {
+            return Ok(Outcome::Busy);
         }
         let (taken, is_slow) = self.0.with_table(|table| {
             let taken = match (table.fencing_token() == fencing_token, table.room()) {

@@ -55,6 +55,8 @@ pub enum Awaited {
     FencingToken,
     /// The end of transactions of its own member.
     Ending,
+    /// The moment at which its member shows this GID.
+    Commit(Gid),
 }
 
 /// What the rest of the process must know.

@@ -18,6 +18,7 @@ mod ending;
 mod fencing;
 mod loans;
 mod objects;
+mod patience;
 mod prefetch;
 mod refusals;
 mod rows;

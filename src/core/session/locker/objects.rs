@@ -57,7 +57,7 @@ impl<B: Backend> Locker<B> {
                 Outcome::Granted(gid) if self.0.is_granting() => {
                     // Wait until helpers have applied the change that the strong lock was for. If
                     // the session took its local lock first, they would abort it.
-                    return self.0.await_visible(gid).await.map(|()| true);
+                    return self.accept_grant(gid, wait_policy).await;
                 }
                 Outcome::Busy => return Ok(false),
                 Outcome::Granted(_) | Outcome::Closed => {
@@ -113,17 +113,17 @@ impl<B: Backend> Locker<B> {
             if let Ok(Outcome::Granted(gid)) = outcome {
                 self.0.note(Note::Granted);
                 self.done(Asker::Request).await;
-                self.0.await_visible(gid).await?;
-                return Ok(true);
+                if self.accept_grant(gid, wait_policy).await? {
+                    return Ok(true);
+                }
             }
             self.release_object(lock);
             let outcome = outcome?;
             self.flush().await;
             match outcome {
-                Outcome::Busy => return Ok(false),
+                Outcome::Busy | Outcome::Granted(_) => return Ok(false),
                 Outcome::Again if end.is_some_and(|end| self.0.now() >= end) => {
-                    self.0.note(Note::GaveUp);
-                    return Ok(false);
+                    self.lose_patience();
                 }
                 Outcome::Closed => return Err(self.0.error(Failure::Unavailable)),
                 Outcome::Lost if had_locks && self.0.lock_state().has_lost(fencing_token) => {

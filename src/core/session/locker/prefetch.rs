@@ -170,7 +170,10 @@ impl<B: Backend> Locker<B> {
             return Ok(None);
         };
         self.with(|s| s.prefetch.values.extend(&grant.values));
-        self.0.await_visible(grant.gid).await?;
+        if !self.await_grant(grant.gid).await? {
+            self.give_back();
+            return Ok(None);
+        }
         Ok(Some(grant))
     }
 
@@ -193,7 +196,11 @@ impl<B: Backend> Locker<B> {
     /// `None` if the request can't be served now. The ordinary ones that follow will tell why.
     async fn ask_ahead(&self, request: &Ahead, fencing_token: u64) -> Result<Option<Grant>, B> {
         let (fetches, number) = (self.fetched(request), self.0.next_number());
-        if request.choice.is_some() {
+        let patience = request.choice.and_then(|_| self.patience());
+        if request.choice.is_some() && self.0.refusal().is_some() {
+            if patience.is_none() {
+                return Ok(None);
+            }
             self.doubt(number, false);
         }
         if !self.begin_asking(number, fencing_token) || !self.0.send_ahead(number, request, fetches)
@@ -213,7 +220,11 @@ impl<B: Backend> Locker<B> {
             None if self.0.lock_state().fencing_token() != fencing_token => Ok(Some(None)),
             grant => Ok(grant),
         };
-        let grant = self.0.wait(awaited, None, look).await.map(Option::flatten);
+        let grant = self.0.wait(awaited, patience, look).await;
+        if patience.is_some() && matches!(grant, Ok(None)) {
+            self.lose_patience();
+        }
+        let grant = grant.map(Option::flatten);
         if !matches!(grant, Ok(Some(_))) {
             self.give_up();
         }

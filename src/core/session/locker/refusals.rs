@@ -2,21 +2,13 @@
 //! (`src/core/locks/manager/refusals.rs`). This is the side of the session that asks.
 
 use super::Locker;
-use super::backend::{Awaited, Backend, Note, Result};
+use super::backend::{Awaited, Backend, Result};
 use super::state::Refusal;
-use crate::limits::{NOWAIT_TIMEOUT, NOWAIT_TIMEOUT_MIN};
 use crate::locks::key::Lock;
 use crate::locks::request::{Doubt, Question};
 use crate::mode::Release;
-use std::time::Duration;
 
 impl<B: Backend> Locker<B> {
-    /// How long a request that does not wait may still wait for ending holders.
-    pub(super) fn patience(&self) -> Option<Duration> {
-        let timeout = self.0.lock_timeout().unwrap_or(NOWAIT_TIMEOUT);
-        (self.0.refusal() == Some(Refusal::Tells)).then(|| timeout.max(NOWAIT_TIMEOUT_MIN))
-    }
-
     /// Called before the question with this number is sent, which does not wait for its locks.
     pub(super) fn doubt(&self, number: u64, is_advisory: bool) {
         let Some(refusal) = self.0.refusal().filter(|_| self.0.all_run(Release::V0_6)) else {
@@ -41,10 +33,10 @@ impl<B: Backend> Locker<B> {
 
     /// Waits for the ending transactions of this member that have one of these locks from the
     /// group. PostgreSQL would refuse the lock, although another member may show their commits
-    /// already.
-    pub async fn await_holders(&self, locks: &[Lock]) -> Result<(), B> {
+    /// already. Returns false if they take too long.
+    pub async fn await_holders(&self, locks: &[Lock]) -> Result<bool, B> {
         if self.0.refusal() != Some(Refusal::Tells) {
-            return Ok(());
+            return Ok(true);
         }
         let slots = self.0.with_table(|table| {
             let rivals = locks.iter().flat_map(|lock| {
@@ -58,18 +50,21 @@ impl<B: Backend> Locker<B> {
     }
 
     /// Waits for the transactions in these slots that are ending, and so release such a lock.
-    pub async fn await_ending(&self, slots: Vec<u32>, is_advisory: bool) -> Result<(), B> {
+    /// Returns false if they take too long.
+    pub async fn await_ending(&self, slots: Vec<u32>, is_advisory: bool) -> Result<bool, B> {
         let others = slots.into_iter().filter(|slot| *slot != self.0.slot());
         let states = others.map(|slot| self.0.backend_state(slot));
         let all = Vec::from_iter(states.filter_map(|of| Some((of, of.progress_for(is_advisory)?))));
         let have_ended = || !all.iter().any(|(of, before)| of.is_still_ending(*before));
         if !have_ended() {
             let look = || Ok(have_ended().then_some(()));
-            let ended = self.0.wait(Awaited::Ending, self.patience(), look).await?;
+            let limit = self.patience().unwrap_or_default();
+            let ended = self.0.wait(Awaited::Ending, Some(limit), look).await?;
             if ended.is_none() && self.0.is_granting() {
-                self.0.note(Note::GaveUp);
+                self.warn_of_refusal();
+                return Ok(false);
             }
         }
-        Ok(())
+        Ok(true)
     }
 }

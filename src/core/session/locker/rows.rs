@@ -85,6 +85,7 @@ impl<B: Backend> Locker<B> {
         keeps: bool,
     ) -> Result<Option<Gid>, B> {
         let (mut rest, mut gid) = (locks, Gid::ZERO);
+        let held = self.row_count();
         // After each ordinary request, which may have waited, it asks for all the rest again.
         let is_many = locks.len() > KEYS_MAX && wait_policy != (WaitPolicy::Try {});
         let mut asks_ahead = is_many;
@@ -136,8 +137,11 @@ impl<B: Backend> Locker<B> {
         if is_many {
             self.done(Asker::Request).await;
         }
-        if wait_policy != (WaitPolicy::Claim {}) {
-            self.0.await_visible(gid).await?;
+        if wait_policy != (WaitPolicy::Claim {}) && !self.accept_grant(gid, wait_policy).await? {
+            self.release(|table, me, gid| table.release_rows(me, held, gid));
+            self.with(|s| s.transaction.rows = held.min(s.transaction.rows));
+            self.flush().await;
+            return Ok(None);
         }
         Ok(Some(gid))
     }

@@ -7,6 +7,7 @@ use crate::locks::table::Released;
 use crate::session::loan_policy::{LoanPolicy, Trips};
 use crate::session::savepoints::Savepoints;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Whether the group knows of all locks under which the transaction writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,6 +41,17 @@ pub enum Refusal {
     Skips,
     /// It gets an error, a warning or false.
     Tells,
+}
+
+/// A statement has waited in vain for a lock for which it was not to wait (`patience.rs`).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Impatience {
+    pub statement: i64,
+    /// A statement may run for hours, so it becomes patient again at this time.
+    pub until: Duration,
+    pub has_warned: bool,
+    /// The last visible GID, if the statement has waited in vain for a later one.
+    pub stuck_at: Option<Gid>,
 }
 
 /// A count that begins anew with each statement.
@@ -90,6 +102,7 @@ pub struct State {
     pub(super) at_home: u32,
     /// The first question that could skip a row, since the count of news has had this value.
     pub(super) first_skip: Option<(u64, u64)>,
+    pub(super) impatience: Option<Impatience>,
 }
 
 impl State {
@@ -113,6 +126,7 @@ impl State {
         trips: Trips::NONE,
         at_home: 0,
         first_skip: None,
+        impatience: None,
     };
 
     /// The fencing token of the session's locks, if it has any.
