@@ -5,7 +5,7 @@ use crate::pg::xact_log::{self, LOG};
 use crate::pg::{copy, shmem, snapshots, transaction};
 use crate::process::membership;
 use crate::process::xact_log::number_of;
-use crate::worker::{barrier, group_xid};
+use crate::worker::{barrier, consistency, group_xid};
 use pgr_core::shmem::imsg::message::ToCoordinator;
 use pgr_core::xact_log::entry::State;
 use pgr_core::xact_log::id::{self, Number};
@@ -14,6 +14,9 @@ use std::ffi::CStr;
 
 /// `FrozenTransactionId`.
 const FROZEN: u32 = 2;
+
+/// `age()` takes so many ids after this member's last one for group ids of the future.
+const IDS_AHEAD: Number = 1 << 24;
 
 thread_local! {
     /// The local id of the last transaction that has called `age()`, and the number of age 0 in it.
@@ -88,9 +91,13 @@ pub fn committing_xid(shown: u32) -> Result<u32> {
 
 /// `age()`. Monitors pass it `relfrozenxid`, so an XID that this member can have counts as such.
 pub fn age(shown: u32, own_age: i32) -> Result<i32> {
-    // The `xmax` of a snapshot may be the next id.
+    let last = LOG.head()?.last;
+    let number = id::of_xid(shown, last + IDS_AHEAD).filter(|_| !xact_log::is_live(shown));
+    // The `xmax` of a snapshot may be the next id. A later one may be from another member.
+    if number > Some(last + 1) {
+        consistency::await_fresh()?;
+    }
     let next = LOG.head()?.last + 1;
-    let number = id::of_xid(shown, next).filter(|_| !xact_log::is_live(shown));
     let transaction = transaction::local_id();
     let base = match AGE_BASE.get() {
         (of, base) if of == transaction => base,

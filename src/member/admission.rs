@@ -32,6 +32,7 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     shmem::reports().lacking_gid.store(0, Ordering::SeqCst);
     shmem::lock_state().forget_group();
     shmem::order().replaced_gid.store(0, Ordering::SeqCst);
+    shmem::reports().catalog_gid.store(0, Ordering::SeqCst);
     shmem::reports().login_gid.store(0, Ordering::SeqCst);
     shmem::shared().answers().clear();
     shmem::order().row_hashes.clear();

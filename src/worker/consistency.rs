@@ -35,12 +35,9 @@ const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
 /// must wait as if it did, because they look up names. Besides, a table lock that is taken before
 /// the wait could block the very commits that the transaction waits for.
 pub fn before_statement_without_snapshot() -> Result<()> {
-    if !transaction::has_snapshot() {
-        before_snapshot()
-    } else if transaction::is_read_committed() {
-        before_later_snapshot()
-    } else {
-        Ok(())
+    match transaction::has_snapshot() {
+        true => before_later_snapshot(),
+        false => before_snapshot(),
     }
 }
 
@@ -81,8 +78,11 @@ pub fn before_snapshot() -> Result<()> {
     transaction::accept_invalidations()
 }
 
-/// Called before a READ COMMITTED transaction takes another snapshot.
+/// Called when a transaction that has a snapshot asks for one again.
 pub fn before_later_snapshot() -> Result<()> {
+    if !transaction::is_read_committed() {
+        return await_catalogs();
+    }
     fresh::warn_if_left();
     let reads = fresh::reads();
     let is_first = !query::has_waited();
@@ -109,18 +109,55 @@ pub fn before_later_snapshot() -> Result<()> {
     }
 }
 
+/// A transaction that keeps its snapshot still reads the newest catalogs. So each statement waits
+/// for the schema changes that are acknowledged. A member that can't tell serves what it has, as it
+/// does with the rows of that snapshot.
+fn await_catalogs() -> Result<()> {
+    // The coordinator has delivered what is acknowledged, so this covers all changes up to there.
+    let last_change = || Gid(shmem::reports().catalog_gid.load(Ordering::SeqCst));
+    if query::has_waited() || !await_fresh_up_to(last_change)? {
+        return Ok(());
+    }
+    query::set_waited(true);
+    fresh::await_invalidations()?;
+    transaction::accept_invalidations()
+}
+
+/// With `fresh`, waits until this member shows what is acknowledged, as far as it can tell. This
+/// is for what a statement reads beside its snapshot.
+pub fn await_fresh() -> Result<()> {
+    await_fresh_up_to(|| Gid::UNPLACED).map(drop)
+}
+
+/// Returns false if the session is not to wait.
+fn await_fresh_up_to(last: impl FnOnce() -> Gid) -> Result<bool> {
+    let waits = fresh::reads() == Reads::Fresh && is_client_of_group() && may_wait();
+    if !waits || abort_request::is_deferred() {
+        return Ok(false);
+    }
+    channel::attach(false);
+    let wanted = fresh_from()?.unwrap_or_default().min(last());
+    if wanted > shmem::order().shown() {
+        await_visible_unless(wanted, EVENT, abort_request::is_hopeless)?;
+    }
+    Ok(true)
+}
+
+/// Helpers wait for maintenance, and for a transaction that is ordered.
+fn may_wait() -> bool {
+    scope::current() != Scope::Local
+        && channel::phase() == Phase::Open
+        && !transaction::in_vacuum()
+        && !(channel::is_attached() && channel::in_maintenance())
+        && !backend::holds_interrupts()
+}
+
 /// Whether a further snapshot of a client's statement waits, too. Functions and foreign keys may
 /// take one for each row. So without a lease, it does only if the session can know of a newer
 /// commit.
 fn waits_again(reads: Reads) -> bool {
-    // Helpers wait for maintenance, and for a transaction that is ordered.
-    let may_wait = reads != Reads::Eventual
-        && scope::current() != Scope::Local
-        && channel::phase() == Phase::Open
-        && !transaction::in_vacuum()
-        && !(channel::is_attached() && channel::in_maintenance())
-        && !backend::holds_interrupts();
-    may_wait
+    reads != Reads::Eventual
+        && may_wait()
         && (reads == Reads::Fresh
             && shmem::lock_state()
                 .fresh_from(clock::since_boot())

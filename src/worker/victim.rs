@@ -24,14 +24,28 @@ pub fn handle_signal() {
     backend::want_interrupt();
 }
 
+fn give_up_unasked_locks() -> Result<()> {
+    // In a wait of this library, the session may have an open question.
+    match !wait::is_waiting() && channel::phase() == Phase::Open && backend::holds_transaction() {
+        true => fairness::give_up_if_due(),
+        false => Ok(()),
+    }
+}
+
+/// Serves as much of the interrupt as can be done in the middle of a message to the client. The
+/// rest stays pending.
+pub fn serve_in_write() -> Result<()> {
+    match backend::holds_interrupts() {
+        true => Ok(()),
+        false => give_up_unasked_locks(),
+    }
+}
+
 /// Serves the interrupt.
 pub fn serve() -> Result<()> {
     backend::clear_interrupt();
     super::locks::end_if_lost();
-    // In a wait of this library, the session may have an open question.
-    if !wait::is_waiting() && channel::phase() == Phase::Open && backend::holds_transaction() {
-        fairness::give_up_if_due()?;
-    }
+    give_up_unasked_locks()?;
     let id = transaction::local_id();
     if id == 0 || !abort_request::is_made() && doomed() != id {
         return Ok(());

@@ -234,7 +234,7 @@ impl Server {
             // Sessions look at shared memory in each step, so nobody must be woken.
             Effect::Wake(_)
             | Effect::Late(_)
-            | Effect::LoginsChange(_)
+            | Effect::CatalogsChange(..)
             | Effect::Placement(_)
             | Effect::Collations(_) => {}
             Effect::MoveHelper { .. }

@@ -370,8 +370,9 @@ impl Coordinator {
         };
         let (detached, database) = (header.flags & FLAG_DETACHED != 0, header.database_number());
         let time = self.replicated.commit_time(header);
-        if header.flags & FLAG_SCHEMA != 0 && changeset.keys().any(concerns_logins) {
-            out.push(Effect::LoginsChange(gid));
+        if header.flags & FLAG_SCHEMA != 0 || matches!(step, Some(PinStep::Decide { .. })) {
+            let logins = changeset.keys().any(concerns_logins);
+            out.push(Effect::CatalogsChange { gid, logins });
         }
         if self.replicated.directory.is_on {
             // The transaction of a hold goes on, and keeps its locks.

@@ -379,8 +379,13 @@ pub enum Effect {
     SetView(View),
     /// A message of a hot swap was delivered: its position, its sender and its content.
     Swap(u64, MemberId, Bytes),
-    /// The changeset with this GID changes what a login reads, such as a role.
-    LoginsChange(Gid),
+    /// A changeset may change catalogs.
+    CatalogsChange {
+        /// Its GID.
+        gid: Gid,
+        /// Whether it changes what a login reads, such as a role.
+        logins: bool,
+    },
     /// The group has dropped these fragments of this member, because a member had no room for them.
     /// This comes before any answer that says so.
     DroppedForRoom(FragmentsOf),

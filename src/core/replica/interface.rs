@@ -191,8 +191,8 @@ pub enum Effect {
     /// A SERIALIZABLE transaction has searched this relation; see
     /// [`coordinator::Effect::Searched`].
     Searched(u32, Detail),
-    /// The changeset with this GID changes what a login reads, such as a role.
-    LoginsChange(Gid),
+    /// See [`coordinator::Effect::CatalogsChange`].
+    CatalogsChange(Gid, bool),
     /// The group's state on this server has changed. The placement holds from the same moment.
     State(GroupState, Placement),
     /// The placement may have changed.

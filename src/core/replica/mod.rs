@@ -220,7 +220,7 @@ impl<S: Server> Replica<S> {
             Core::MoveHelper { helper, database } => Effect::MoveHelper { helper, database },
             Core::Searched { relation, detail } => Effect::Searched(relation, detail),
             Core::Swap(seq, from, content) => Effect::Swap(seq, from, content),
-            Core::LoginsChange(gid) => Effect::LoginsChange(gid),
+            Core::CatalogsChange { gid, logins } => Effect::CatalogsChange(gid, logins),
             Core::DroppedForRoom(of) => Effect::DroppedForRoom(of),
             Core::Fail(reason, cure) => Effect::Fail(reason, cure),
         };

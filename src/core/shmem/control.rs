@@ -201,6 +201,8 @@ pub struct Reports {
     pub flushed_gid: AtomicU64,
     /// Last GID certified here.
     pub ordered_gid: AtomicU64,
+    /// The last GID that may have changed catalogs.
+    pub catalog_gid: AtomicU64,
     /// The last GID that has changed what a login reads.
     pub login_gid: AtomicU64,
     /// Size in kilobytes of the largest changeset that all members have room for, as far as they

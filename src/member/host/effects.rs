@@ -69,7 +69,12 @@ impl PgHost {
                 let now = shmem::order().shown();
                 shmem::sessions().search_hints.want(relation, detail, now);
             }
-            Effect::LoginsChange(gid) => shmem::reports().login_gid.store(gid.0, Ordering::SeqCst),
+            Effect::CatalogsChange(gid, logins) => {
+                shmem::reports().catalog_gid.store(gid.0, Ordering::SeqCst);
+                if logins {
+                    shmem::reports().login_gid.store(gid.0, Ordering::SeqCst);
+                }
+            }
             Effect::State(state, placement) => self.state(state, placement),
             Effect::Placement(placement) => {
                 if place(placement, shmem::group().is_online()) {

@@ -1,9 +1,10 @@
 //! The snapshots that a function takes are fresh, too.
 
 use super::trips::with_home;
-use super::{TABLE, await_any, number, outcome_beside, run, session, watcher};
+use super::{TABLE, await_any, code, number, outcome_beside, run, session, watcher};
 use crate::held::Held;
-use support::TestGroup;
+use local_group::server::wait_for;
+use support::{TIMEOUT, TestGroup};
 
 const OBJECTS: &str = "CREATE EXTENSION injection_points; CREATE TABLE gate (id int4 PRIMARY KEY);
     INSERT INTO gate VALUES (1);
@@ -109,5 +110,39 @@ fn a_setting_finds_the_object_that_another_member_has_just_created() {
             &mut client,
             &format!("SET \"Default_Text_Search_Config\" = 'public.c{n}'"),
         );
+    }
+}
+
+#[test]
+fn a_transaction_that_keeps_its_snapshot_reads_fresh_catalogs() {
+    let init = format!(
+        "{TABLE} CREATE EXTENSION injection_points; CREATE ROLE reader; GRANT SELECT ON t TO reader"
+    );
+    let group = with_home("functions-catalogs", &init);
+    let begin = "SET statement_timeout = '60s'; BEGIN ISOLATION LEVEL REPEATABLE READ; SET ROLE reader; SELECT 1";
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationConsistency'";
+    let function = "CREATE FUNCTION f() RETURNS int4 LANGUAGE sql AS 'SELECT 1'";
+
+    // Rows that its snapshot can't show don't hold it up.
+    let mut client = session(&group, 3, begin);
+    let held = Held::helpers(&group, 3);
+    group.execute(1, "UPDATE t SET v = 1");
+    assert_eq!(number(&mut client, "SELECT sum(v) FROM t"), 0);
+    drop((held, client));
+
+    for (change, sql, wanted) in [
+        (function, "SELECT f()", "00000"),
+        ("CREATE ROLE other", "SET ROLE other", "00000"),
+        ("REVOKE SELECT ON t FROM reader", "TABLE t", "42501"),
+    ] {
+        let mut client = session(&group, 3, begin);
+        let held = Held::helpers(&group, 3);
+        group.execute(1, change);
+        let query = std::thread::spawn(move || client.batch_execute(sql));
+        let mut watcher = watcher(&group, 3);
+        let is_due = || (query.is_finished() || number(&mut watcher, waits) > 0).then_some(());
+        wait_for(TIMEOUT, is_due).expect(sql);
+        drop(held);
+        assert_eq!(code(&query.join().expect("a session")), wanted, "{sql}");
     }
 }

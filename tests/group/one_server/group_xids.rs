@@ -1,6 +1,7 @@
 //! Transaction ids and `xmin` mean the same on all members.
 
 use super::{TABLE, await_any, crash, fails, number, run, session, text, whole};
+use crate::held::Held;
 use local_group::server::{StopMode, wait_for};
 use nix::sys::signal::Signal;
 use postgres::Client;
@@ -467,6 +468,24 @@ fn a_transaction_knows_its_own_rows_and_locks_by_its_id() {
 }
 
 #[test]
+fn an_id_that_the_member_has_not_applied_yet_has_its_age() {
+    let group = shared("gx-age-ahead", "");
+    group.execute(1, "CREATE EXTENSION injection_points");
+    let mut reader = session(&group, 3, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1");
+    let held = Held::helpers(&group, 3);
+    let mut writer = session(&group, 2, "INSERT INTO t VALUES (11)");
+    run(&mut writer, "INSERT INTO t VALUES (12)");
+    let id = text(&mut writer, "SELECT xmin::text FROM t WHERE id = 12");
+    let age = std::thread::spawn(move || number(&mut reader, &format!("age('{id}'::xid)")));
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationConsistency'";
+    let mut watcher = group.watcher(3);
+    let is_due = || (age.is_finished() || number(&mut watcher, waits) > 0).then_some(());
+    wait_for(TIMEOUT, is_due).expect(waits);
+    drop(held);
+    assert_eq!(age.join().expect("a session"), 1);
+}
+
+#[test]
 fn each_id_that_sql_shows_has_its_age() {
     let group = shared("gx-ages", "");
     let mut client = session(&group, 2, "UPDATE t SET v = 1 WHERE id = 1");
@@ -528,4 +547,31 @@ fn with_early_ids_a_snapshot_lists_every_open_writer() {
     assert_eq!(alike(&group, &settled), "0");
     run(&mut slow, "COMMIT");
     assert_eq!(alike(&group, &settled), "2");
+
+    for write in [
+        "SELECT lo_from_bytea(0, 'a')",
+        "SELECT pg_logical_emit_message(true, 'a', 'b')",
+        "CREATE TABLE made AS SELECT 1",
+        "TRUNCATE made",
+        "CREATE ROLE early",
+        "DROP TABLE made",
+    ] {
+        run(&mut slow, &format!("BEGIN; {write}"));
+        group.execute(3, "UPDATE t SET id = id WHERE id = 12");
+        let listed = format!("SELECT count(*) FROM pg_snapshot_xip({SNAPSHOT})");
+        assert_eq!(alike(&group, &listed), "1", "{write}");
+        run(&mut slow, "COMMIT");
+    }
+    for maintenance in [
+        "VACUUM ANALYZE t",
+        "VACUUM FULL t",
+        "CREATE INDEX CONCURRENTLY i ON t (id)",
+        "REINDEX INDEX CONCURRENTLY i",
+        "DROP INDEX CONCURRENTLY i",
+        "CREATE DATABASE other",
+        "DROP DATABASE other",
+    ] {
+        run(&mut slow, maintenance);
+    }
+    group.assert_identical();
 }

@@ -159,6 +159,25 @@ fn a_holder_that_is_idle_or_waits_gives_up_the_locks_that_it_has_not_asked_for()
     }
 }
 
+#[test]
+fn a_holder_whose_client_does_not_read_gives_up_those_locks() {
+    let group = with_earlier_defaults("outdated-unread", &format!("{TABLE} {LOG}"));
+    let mut reader = loser(&group);
+    run(&mut reader, COPY);
+    let large = "COPY (SELECT repeat('x', 999) FROM generate_series(1, 100000)) TO STDOUT";
+    let mut unread = reader.copy_out(large).expect(large);
+    let blocked = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ClientWrite'";
+    group.await_own(&group.servers[0], blocked, 1);
+    group.execute(
+        2,
+        &format!("SET statement_timeout = '60s'; {BEGIN}; {CHANGE}; COMMIT"),
+    );
+    let bytes = std::io::copy(&mut unread, &mut std::io::sink()).expect(large);
+    assert_eq!(bytes, 100_000_000);
+    drop(unread);
+    fails(&mut reader, "COMMIT", "40001");
+}
+
 /// A session of member 1 whose next transaction locks `t`.
 fn loser(group: &TestGroup) -> Client {
     let mut reader = session(group, 1, "CREATE TEMP TABLE own (); LISTEN news");

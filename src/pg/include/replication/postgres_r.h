@@ -638,6 +638,16 @@ pgr_copy_read_interrupt(bool blocked)
 		pgr_do_copy_read_interrupt(blocked);
 }
 
+extern void pgr_do_write_interrupt(void);
+
+/* In ProcessClientWriteInterrupt(), when the client does not read. */
+static inline void
+pgr_write_interrupt(void)
+{
+	if (unlikely(pgr_abort_pending))
+		pgr_do_write_interrupt();
+}
+
 /* DETAIL for a victim: which relation, which member; a static string. */
 extern const char *pgr_victim_detail(void);
 
@@ -921,7 +931,7 @@ pgr_next_statement(void)
 	pgr_news++;
 }
 
-/* A READ COMMITTED transaction is about to take another snapshot. */
+/* A transaction that has a snapshot asks for one again. */
 static inline void
 pgr_before_later_snapshot(void)
 {
