@@ -12,7 +12,8 @@ use crate::capture::{prepare, role_names, table_lock};
 use crate::pg::guard::Result;
 use crate::pg::guc::Reads;
 use crate::pg::schema::{self, Object};
-use crate::pg::{news, relation, sys, two_phase, victim};
+use crate::pg::victim::{self, Local};
+use crate::pg::{group_locks, news, relation, sys, two_phase};
 use crate::process::disks::is_stalled;
 use crate::process::membership;
 use crate::worker::barrier::{self, Holder};
@@ -112,7 +113,13 @@ fn await_decisions() -> Result<bool> {
 
 /// Called before PostgreSQL's lock manager is asked for a lock without waiting.
 pub fn before_try(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
-    if two_phase::has_any() && victim::blockers(tag, mode)?.prepared {
+    if !two_phase::has_any() {
+        return Ok(());
+    }
+    // One that is being finished no longer counts as prepared, and runs in no process.
+    let is_finishing = |h: &Local| group_locks::transaction_of(h.process.cast_unsigned()) != h.id;
+    let blockers = victim::blockers(tag, mode)?;
+    if blockers.prepared || blockers.running.iter().any(is_finishing) {
         await_decisions()?;
     }
     Ok(())

@@ -70,7 +70,7 @@ pub enum Note {
     Waived,
     /// It has counted a round trip, so it must be told when the client's request is done.
     Trip,
-    /// It takes a lock for busy because its time to wait is over, although the holder may have ended.
+    /// It takes a lock for busy because a member lags, although the holder may have ended.
     GaveUp,
     /// It has used a loan.
     LoanUse,
