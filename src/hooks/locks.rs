@@ -52,6 +52,12 @@ extern "C" fn pgr_do_lock(
     })
 }
 
+/// NOWAIT or SKIP LOCKED has met the writer of a row in the heap.
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_try_transaction(tag: &sys::LOCKTAG, mode: c_int) {
+    boundary(|| prepared::before_writer(tag, mode));
+}
+
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_aborts() {
     boundary_nofail(crate::worker::locks::aborts);

@@ -7,13 +7,14 @@
 //! given up. The other waits only spare the session a 40001.
 
 use super::locker::{LOCKER, run};
-use super::session::with;
+use super::refusals;
+use super::session::{takes_part, with};
 use crate::capture::{prepare, role_names, table_lock};
 use crate::pg::guard::Result;
 use crate::pg::guc::Reads;
 use crate::pg::schema::{self, Object};
 use crate::pg::victim::{self, Local};
-use crate::pg::{group_locks, news, relation, sys, two_phase};
+use crate::pg::{group_locks, news, relation, shmem, sys, two_phase};
 use crate::process::disks::is_stalled;
 use crate::process::membership;
 use crate::worker::barrier::{self, Holder};
@@ -23,6 +24,7 @@ use pgr_core::ids::Gid;
 use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::locks::request::WaitPolicy;
 use pgr_core::session::locker::backend::Backend;
+use pgr_core::session::locker::state::Refusal;
 use pgr_core::writeset::database::scoped_hash;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
@@ -123,6 +125,14 @@ pub fn before_try(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         await_decisions()?;
     }
     Ok(())
+}
+
+/// Like [`before_try`], for the transaction that has written a row. Only the heap names it.
+pub fn before_writer(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
+    match two_phase::has_any() && shmem::lock_state().is_on() && takes_part() {
+        true => refusals::confirming(Refusal::Skips, || before_try(tag, mode)),
+        false => Ok(()),
+    }
 }
 
 /// Called before a table is locked for changes or locks of its rows. Returns false if the session

@@ -365,14 +365,20 @@ fn a_decision_that_another_member_shows_has_ended_the_prepared_transaction() {
         "max_prepared_transactions = 1\n",
         &init,
     );
-    let prepare = format!("{HOLD}; PREPARE TRANSACTION 'p'");
+    let locker = format!("{HOLD}; PREPARE TRANSACTION 'p'");
+    let writer = "BEGIN; UPDATE t SET v = v + 1; PREPARE TRANSACTION 'p'";
+    let of_locker = TOLD
+        .into_iter()
+        .chain(SKIPPED)
+        .map(|probe| (&*locker, probe));
+    let probes = Vec::from_iter(of_locker.chain([(writer, TOLD[0]), (writer, SKIPPED[0])]));
     let count = "SELECT count(*) FROM pg_prepared_xacts";
     let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationApply'";
     for end in ["COMMIT PREPARED 'p'", "ROLLBACK PREPARED 'p'"] {
-        for (sql, wanted) in TOLD.into_iter().chain(SKIPPED) {
+        for &(prepare, (sql, wanted)) in &probes {
             // Such a session does not wait for its member by itself.
             let sql = format!("SET replication_consistency = eventual; {sql}");
-            let mut rival = session(&group, 2, &prepare);
+            let mut rival = session(&group, 2, prepare);
             group.await_own(&group.servers[2], count, 1);
             assert_ne!(outcome_beside(&group, 3, &sql, || ()), wanted, "{sql}");
             let (mut asker, mut watcher) = (group.client(3), watcher(&group, 3));

@@ -1003,6 +1003,8 @@ pgr_lock_catalog_row(Oid catalog, const ItemPointerData *tid)
 		pgr_do_lock_catalog_row(catalog, tid);
 }
 
+extern void pgr_do_try_transaction(const LOCKTAG *tag, LOCKMODE mode);
+
 /*
  * A lock is about to be taken: waits for the sessions of other members that are
  * in its way.  Returns false if "dontWait", and one is.
@@ -1020,6 +1022,8 @@ pgr_lock(const LOCKTAG *tag, LOCKMODE mode, bool sessionLock, bool dontWait)
 		ItemPointerSet(&tid, tag->locktag_field3, tag->locktag_field4);
 		pgr_do_lock_catalog_row(DatabaseRelationId, &tid);
 	}
+	if (dontWait && tag->locktag_type == LOCKTAG_TRANSACTION)
+		pgr_do_try_transaction(tag, mode);
 	return !pgr_is_shared_lock(tag, mode) || pgr_do_lock(tag, mode, sessionLock, dontWait);
 }
 
