@@ -172,7 +172,8 @@ fn of_relation(relation: u32, mode: i32) -> Lock {
     Lock::new(space, id, Mode::of_lock(mode))
 }
 
-fn is_blocked(lock: Lock) -> Result<bool> {
+/// Whether a prepared transaction has listed a lock that conflicts with this one.
+pub fn is_blocked(lock: Lock) -> Result<bool> {
     tagged(lock).map_or(Ok(false), |(tag, mode)| {
         Ok(victim::blockers(&tag, mode)?.prepared)
     })
@@ -210,7 +211,8 @@ fn has_new_storage(oid: u32) -> Result<bool> {
 }
 
 /// A listed lock as PostgreSQL's lock manager has it.
-fn tagged(lock: Lock) -> Option<(sys::LOCKTAG, i32)> {
+#[must_use]
+pub fn tagged(lock: Lock) -> Option<(sys::LOCKTAG, i32)> {
     if !lock.key.space.is_relation() {
         return Some((
             group_locks::tag_of(lock.key, backend::database())?,
@@ -272,6 +274,11 @@ pub fn await_rows(rows: &[Lock], waits: bool) -> Result<bool> {
         .filter(|_| two_phase::has_any())
         .filter_map(|lock| tagged(*lock))
     {
+        // The lock manager would let it wait behind a waiter, which the heap does not.
+        let holders = victim::blockers(&tag, mode)?;
+        if !holders.prepared && holders.running.is_empty() {
+            continue;
+        }
         if !locks::take_tag(&tag, mode, waits)? {
             return Ok(false);
         }

@@ -186,6 +186,18 @@ pub fn live_row(rel: Handle, place: HeapRow, is_key_share: bool) -> Result<Optio
     Ok((!copy.is_null()).then_some(Tuple(copy)))
 }
 
+/// The lock of the open transaction that has updated or deleted a row of [`live_row`]. An update
+/// that keeps the row's keys does not count if `passes_update`.
+pub fn writer_of(tuple: Tuple, passes_update: bool) -> Result<Option<sys::LOCKTAG>> {
+    // SAFETY: all bytes 0 are a valid tag.
+    let mut tag = unsafe { std::mem::zeroed() };
+    // SAFETY: a live tuple and tag; in a transaction.
+    let is_found = guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_row_writer(tuple.0, passes_update, &raw mut tag, out, e)
+    })?;
+    Ok(is_found.then_some(tag))
+}
+
 /// Lets a lock that the process has last until the end of the transaction or savepoint.
 pub fn keep(catalog: u32, object: u32, mode: c_int) -> Result<()> {
     // SAFETY: plain integers.

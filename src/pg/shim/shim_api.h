@@ -845,6 +845,8 @@ extern int	pgr_shim_class_row(Oid relation, ItemPointerData *out, ErrorData **ed
 extern bool pgr_shim_is_own_row(HeapTuple tuple);
 extern int	pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid,
 							  bool key_share, HeapTuple *out, ErrorData **edata);
+extern int	pgr_shim_row_writer(HeapTuple tuple, bool passes_update, LOCKTAG *tag, bool *found,
+								ErrorData **edata);
 extern bool pgr_shim_is_session(void);
 extern bool pgr_shim_runs_sql(void);
 extern const char *pgr_shim_login_name(void);

@@ -5,6 +5,7 @@
 #include "shim.h"
 
 #include "access/heapam.h"
+#include "access/subtrans.h"
 #include "access/twophase.h"
 #include "catalog/catalog.h"
 #include "catalog/pg_authid.h"
@@ -75,6 +76,29 @@ pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid, bool 
 				  HeapTuple *out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = live_row(rel, tid, cid, key_share));
+}
+
+static bool
+row_writer(HeapTupleHeader row, bool passes_update, LOCKTAG *tag)
+{
+	TransactionId writer;
+
+	if ((row->t_infomask & HEAP_XMAX_INVALID) || HEAP_XMAX_IS_LOCKED_ONLY(row->t_infomask) ||
+		(passes_update && (row->t_infomask2 & HEAP_KEYS_UPDATED) == 0))
+		return false;
+	writer = HeapTupleHeaderGetUpdateXid(row);
+	if (!TransactionIdIsInProgress(writer))
+		return false;
+	SET_LOCKTAG_TRANSACTION(*tag, SubTransGetTopmostTransaction(writer));
+	return true;
+}
+
+/* The lock of the open transaction that has updated or deleted a row. */
+int
+pgr_shim_row_writer(HeapTuple tuple, bool passes_update, LOCKTAG *tag, bool *found,
+					ErrorData **edata)
+{
+	PGR_GUARD(edata, *found = row_writer(tuple->t_data, passes_update, tag));
 }
 
 /* A B-tree can't be asked about an entry with a null, unless nulls are equal there. */

@@ -15,6 +15,7 @@ pub mod objects;
 pub mod prefetch;
 pub mod prepared;
 pub mod refusals;
+mod row_queue;
 pub mod rows;
 pub mod session;
 pub mod turns;

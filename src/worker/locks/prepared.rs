@@ -115,7 +115,7 @@ fn await_decisions() -> Result<bool> {
 
 /// Called before PostgreSQL's lock manager is asked for a lock without waiting.
 pub fn before_try(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
-    if !two_phase::has_any() {
+    if !two_phase::has_any() || LOCKER.0.refusal().is_none() {
         return Ok(());
     }
     // One that is being finished no longer counts as prepared, and runs in no process.
@@ -162,21 +162,37 @@ pub(super) fn before_row(locks: &[Lock], waits: bool) -> Result<bool> {
     if !prepare::await_rows(locks, waits)? {
         return Ok(false);
     }
-    let Some(relation) = locks.first().map(|lock| lock.key.space.0) else {
-        return Ok(true);
-    };
-    if prepare::has_unlisted(relation)? {
-        for probe in locks
-            .iter()
-            .map(Probe::of)
-            .chain([Probe::any_row(relation)])
-        {
-            if !probe.pass(waits)? {
-                return Ok(false);
-            }
+    for probe in of_unlisted(locks)? {
+        if !probe.pass(waits)? {
+            return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Whether [`before_row`] would wait for a prepared transaction.
+pub(super) fn is_locked(locks: &[Lock]) -> Result<bool> {
+    for lock in locks {
+        if prepare::is_blocked(*lock)? {
+            return Ok(true);
+        }
+    }
+    for probe in of_unlisted(locks)? {
+        if probe.holder()?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// What meets those holders of a row that PostgreSQL's lock manager does not have.
+fn of_unlisted(locks: &[Lock]) -> Result<Vec<Probe>> {
+    Ok(match locks.first().map(|lock| lock.key.space.0) {
+        Some(table) if prepare::has_unlisted(table)? => {
+            Vec::from_iter(locks.iter().map(Probe::of).chain([Probe::any_row(table)]))
+        }
+        _ => Vec::new(),
+    })
 }
 
 /// Called when the group has granted these locks, before the writeset gets their keys. A new key

@@ -3,7 +3,7 @@
 use super::deferrable::Change;
 use super::locker::{LOCKER, run};
 use super::session::{takes_part, with};
-use super::{ask, objects, prefetch, prepared, turns};
+use super::{ask, objects, prefetch, prepared, row_queue, turns};
 use crate::capture::relation::{Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::{change, transaction as captured};
@@ -63,11 +63,12 @@ pub fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> Re
         return Ok(true);
     };
     begin_try();
-    if acquire(&locks, wait_policy, true)
-        .map_err(explain_order)?
-        .is_some()
-        && prepared::before_row(&locks, policy == Policy::Wait)?
-    {
+    let held = LOCKER.row_count();
+    let granted = acquire(&locks, wait_policy, true).map_err(explain_order)?;
+    if granted.is_some() && policy == Policy::Wait {
+        row_queue::pass(rel, place, &locks, held).map_err(explain_order)?;
+    }
+    if granted.is_some() && prepared::before_row(&locks, policy == Policy::Wait)? {
         return Ok(true);
     }
     done(false);

@@ -69,6 +69,86 @@ fn each_of_many_locked_rows_is_waited_for_and_no_other() {
     group.assert_identical();
 }
 
+/// What is prepared, what waits for it, and what passes both on one server.
+const PASSES: [(&str, &str, &str); 5] = [
+    (
+        "SELECT FROM t WHERE id = 1 FOR KEY SHARE",
+        "SELECT FROM t WHERE id = 1 FOR UPDATE",
+        "UPDATE t SET v = v WHERE id = 1",
+    ),
+    (
+        "SELECT FROM t WHERE id = 1 FOR SHARE",
+        "UPDATE t SET v = v WHERE id = 1",
+        "SELECT FROM t WHERE id = 1 FOR SHARE NOWAIT",
+    ),
+    (
+        "SAVEPOINT s; UPDATE t SET v = v WHERE id = 1; RELEASE s",
+        "SELECT FROM t WHERE id = 1 FOR UPDATE",
+        "INSERT INTO child VALUES (1)",
+    ),
+    // The lock manager does not have all of these.
+    (
+        "SELECT FROM t FOR KEY SHARE",
+        "SELECT FROM t WHERE id = 1 FOR UPDATE",
+        "UPDATE t SET v = v WHERE id = 1",
+    ),
+    (
+        "INSERT INTO child VALUES (2)",
+        "DELETE FROM t WHERE id = 2",
+        "UPDATE t SET v = v WHERE id = 2",
+    ),
+];
+const PARENTS: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int4 DEFAULT 0);
+    CREATE TABLE child (id int4 REFERENCES t); INSERT INTO t SELECT generate_series(1, 400)";
+
+#[test]
+fn whoever_passes_it_passes_its_waiters() {
+    let (group, [mut first, ..]) = shop("pins-passing", ROOM, PARENTS);
+    for (holder, waiter, passer) in PASSES {
+        for (waits_on, passes_on) in [(1, 2), (2, 1), (2, 3), (3, 3)] {
+            prepare(&mut first, "a", holder);
+            let waiter = waiting(&group, waits_on, &format!("BEGIN; {waiter}; ROLLBACK"));
+            let mut client = connect(&group, passes_on, "shop");
+            run(&mut client, &format!("SET lock_timeout = '20s'; {passer}"));
+            run(&mut first, "ROLLBACK PREPARED 'a'");
+            waiter.ends_with("00000");
+        }
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn its_waiters_keep_their_order_and_pass_none_who_has_the_row() {
+    let (group, [mut first, ..]) = shop("pins-order", ROOM, PARENTS);
+    let append = |digit| format!("UPDATE t SET v = v * 10 + {digit} WHERE id = 1");
+    let locking = |digit| format!("SELECT FROM t WHERE id = 1 FOR UPDATE; {}", append(digit));
+    let queued = |member, sql: &str| Waiting::begin(&group, connect(&group, member, "shop"), sql);
+    let take = "WITH t AS (UPDATE t SET v = 0 WHERE id = 1 RETURNING old.v) SELECT v FROM t";
+    let taken = |client: &mut Client| client.query_one(take, &[]).expect(take).get::<_, i32>(0);
+    for (early, late) in [(2, 1), (1, 2), (3, 2), (2, 2)] {
+        for holder in [PASSES[1].0, PASSES[2].0] {
+            prepare(&mut first, "a", holder);
+            let waiters = [
+                waiting(&group, early, &locking(1)),
+                queued(late, &append(2)),
+            ];
+            run(&mut first, "ROLLBACK PREPARED 'a'");
+            drop(waiters.map(|waiter| waiter.ends_with("00000")));
+            assert_eq!(taken(&mut first), 12, "{holder}, on {early} and {late}");
+        }
+        // A session that has the row does not queue behind one that must wait for it.
+        prepare(&mut first, "a", PASSES[0].0);
+        let waiter = waiting(&group, early, &locking(2));
+        let mut owner = connect(&group, late, "shop");
+        run(&mut owner, &format!("BEGIN; {}", append(1)));
+        let owner = Waiting::begin(&group, owner, &format!("{}; COMMIT", PASSES[0].1));
+        run(&mut first, "ROLLBACK PREPARED 'a'");
+        drop([owner, waiter].map(|waiter| waiter.ends_with("00000")));
+        assert_eq!(taken(&mut first), 12, "an owner, on {early} and {late}");
+    }
+    group.assert_identical();
+}
+
 #[test]
 fn writers_wait_for_one_that_has_a_single_key_for_a_table() {
     support::share_group();

@@ -66,6 +66,20 @@ impl<B: Backend> Locker<B> {
         });
     }
 
+    /// Releases the newest row locks at once, until `kept` are left. A try goes on.
+    pub async fn give_back_rows(&self, kept: u32) {
+        self.release(|table, me, gid| table.release_rows(me, kept, gid));
+        self.with(|s| s.transaction.rows = kept.min(s.transaction.rows));
+        self.flush().await;
+    }
+
+    /// Whether the transaction may have the row of one of these locks, in any mode.
+    pub fn may_have_any_row(&self, locks: &[Lock]) -> bool {
+        let me = self.0.slot();
+        let mut weakest = (locks.iter()).map(|l| Lock::new(l.key.space, l.key.id, Mode::KeyShare));
+        self.has_overflowed() || (self.0).with_table(|t| weakest.any(|lock| t.holds(me, lock)))
+    }
+
     /// Waits for the lock of a row, and then has it as a prefetched one.
     pub async fn await_turn(&self, lock: Lock, asker: Asker) -> Result<(), B> {
         let before = self.row_count();
@@ -138,9 +152,7 @@ impl<B: Backend> Locker<B> {
             self.done(Asker::Request).await;
         }
         if wait_policy != (WaitPolicy::Claim {}) && !self.accept_grant(gid, wait_policy).await? {
-            self.release(|table, me, gid| table.release_rows(me, held, gid));
-            self.with(|s| s.transaction.rows = held.min(s.transaction.rows));
-            self.flush().await;
+            self.give_back_rows(held).await;
             return Ok(None);
         }
         Ok(Some(gid))
