@@ -7,7 +7,6 @@
 
 use super::locker::{LOCKER, run};
 use super::prepared;
-use super::rows::acquire;
 use crate::capture::prepare;
 use crate::capture::row_locks::Locks;
 use crate::pg::group_locks::{self, HeapRow};
@@ -35,7 +34,7 @@ pub(super) fn pass(rel: Handle, place: HeapRow, wanted: &[Lock], held: u32) -> R
     if LOCKER.may_have_any_row(wanted) {
         queue.clear();
     }
-    acquire(&queue, WaitPolicy::Wait {}, true)?;
+    acquire(&queue)?;
     // The group may grant a lock to several sessions of one member.
     let tags = Vec::from_iter(queue.iter().copied().filter_map(prepare::tagged));
     for (tag, mode) in &tags {
@@ -44,13 +43,17 @@ pub(super) fn pass(rel: Handle, place: HeapRow, wanted: &[Lock], held: u32) -> R
     let held = LOCKER.row_count();
     loop {
         row.await_holders(wanted)?;
-        acquire(wanted, WaitPolicy::Wait {}, true)?;
+        acquire(wanted)?;
         if !row.is_kept_from(wanted)? {
             break;
         }
         run(LOCKER.give_back_rows(held));
     }
     (tags.iter()).try_for_each(|(tag, mode)| locks::release_tag(tag, *mode))
+}
+
+fn acquire(locks: &[Lock]) -> Result<()> {
+    run(LOCKER.acquire_rows(locks, WaitPolicy::Wait {}, true)).map(drop)
 }
 
 /// The place in the queue for a lock. The group's lasts as long as the lock of the row, and stops
@@ -72,7 +75,7 @@ fn is_empty(queue: &[Lock]) -> Result<bool> {
             return Ok(false);
         }
     }
-    Ok(acquire(queue, WaitPolicy::Claim {}, false)?.is_some())
+    Ok(run(LOCKER.acquire_rows(queue, WaitPolicy::Claim {}, false))?.is_some())
 }
 
 #[derive(Clone, Copy)]
