@@ -214,7 +214,7 @@ fn duplicate_at(tid: sys::ItemPointerData) -> HeapRow {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_row_done(is_locked: bool) {
-    boundary_nofail(|| rows::done(is_locked));
+    boundary(|| rows::done(is_locked));
 }
 
 #[unsafe(no_mangle)]

@@ -7,6 +7,7 @@
 
 use super::locker::{LOCKER, run};
 use super::prepared;
+use super::session::with;
 use crate::capture::prepare;
 use crate::capture::row_locks::Locks;
 use crate::pg::group_locks::{self, HeapRow};
@@ -35,21 +36,30 @@ pub(super) fn pass(rel: Handle, place: HeapRow, wanted: &[Lock], held: u32) -> R
         queue.clear();
     }
     acquire(&queue)?;
-    // The group may grant a lock to several sessions of one member.
-    let tags = Vec::from_iter(queue.iter().copied().filter_map(prepare::tagged));
-    for (tag, mode) in &tags {
-        locks::take_tag(tag, *mode, true)?;
+    // The group's locks exclude only the sessions of other members.
+    for (tag, mode) in queue.iter().copied().filter_map(prepare::tagged) {
+        locks::take_tag(&tag, mode, true)?;
+        with(|s| s.transaction.queued.push((tag, mode)));
     }
     let held = LOCKER.row_count();
     loop {
         row.await_holders(wanted)?;
         acquire(wanted)?;
         if !row.is_kept_from(wanted)? {
-            break;
+            return Ok(());
         }
         run(LOCKER.give_back_rows(held));
     }
-    (tags.iter()).try_for_each(|(tag, mode)| locks::release_tag(tag, *mode))
+}
+
+/// Lets the next waiter of this member go on. Until the heap has marked the row, it could overtake.
+pub(super) fn leave() -> Result<()> {
+    while let Some((tag, mode)) = with(|s| s.transaction.queued.pop()) {
+        if group_locks::is_held(&tag, mode) {
+            locks::release_tag(&tag, mode)?;
+        }
+    }
+    Ok(())
 }
 
 fn acquire(locks: &[Lock]) -> Result<()> {

@@ -71,7 +71,7 @@ pub fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> Re
     if granted.is_some() && prepared::before_row(&locks, policy == Policy::Wait)? {
         return Ok(true);
     }
-    done(false);
+    done(false)?;
     refuse(rel, policy)
 }
 
@@ -113,7 +113,7 @@ pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
         );
         begin_try();
         if acquire(&locks, WaitPolicy::Wait {}, true)? > Some(seen) {
-            done(false);
+            done(false)?;
             return Ok(false);
         }
     }
@@ -148,7 +148,7 @@ pub fn await_conflict(rel: Handle, place: HeapRow, usage: Use) -> Result<bool> {
     if is_locked && row_locks::of_old_row(rel, &relation, place, usage)?.is_some() {
         return Ok(false);
     }
-    done(false);
+    done(false)?;
     await_duplicate(rel, place)
 }
 
@@ -163,13 +163,14 @@ fn count_locked(more: usize) -> usize {
 }
 
 /// Called with the heap's result.
-pub fn done(is_locked: bool) {
+pub fn done(is_locked: bool) -> Result<()> {
     group_locks::set_tries_row(false);
     count_locked(is_locked.into());
     match is_locked {
         true => LOCKER.keep_tried(),
         false => run(LOCKER.release_tried()),
     }
+    row_queue::leave()
 }
 
 /// Runs `capture`, and gets the locks for its keys.

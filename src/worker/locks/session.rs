@@ -2,7 +2,7 @@
 
 use super::{catalog_uses, deferrable};
 use crate::pg::guard::Result;
-use crate::pg::{backend, group_locks, shmem};
+use crate::pg::{backend, group_locks, shmem, sys};
 use crate::process::channel::{self, slot};
 use crate::process::{left, membership};
 use crate::worker::errors::unavailable;
@@ -76,6 +76,8 @@ pub(super) struct Transaction {
     /// The advisory locks that the transaction has asked for, and that end with it. Each has the
     /// subtransaction that has asked first.
     pub(super) advisory: BTreeMap<Lock, u32>,
+    /// Its place in this server's queue for a row (`row_queue.rs`), which an error may have ended.
+    pub(super) queued: Vec<(sys::LOCKTAG, i32)>,
     pub(super) catalogs: catalog_uses::Uses,
     pub(super) rollback: Rollback,
 }
@@ -89,6 +91,7 @@ impl Transaction {
             has_twins: false,
             deferrable: deferrable::Values::new(),
             advisory: BTreeMap::new(),
+            queued: Vec::new(),
             catalogs: catalog_uses::Uses::NONE,
             rollback: Rollback::Nothing,
         }
