@@ -55,22 +55,23 @@ impl<B: Backend> Locker<B> {
         }
     }
 
-    /// Releases the newest row locks, until `kept` are left.
+    /// Releases the newest row locks, until `kept` are left, and ends a try.
     pub fn release_rows(&self, kept: u32) {
-        if self.has_asked_for_rows() {
-            self.release(|table, me, gid| table.release_rows(me, kept, gid));
-        }
-        self.with(|s| {
-            let t = &mut s.transaction;
-            (t.rows, t.tried) = (kept.min(t.rows), None);
-        });
+        self.release_newest(kept);
+        self.with(|s| s.transaction.tried = None);
     }
 
     /// Releases the newest row locks at once, until `kept` are left. A try goes on.
     pub async fn give_back_rows(&self, kept: u32) {
-        self.release(|table, me, gid| table.release_rows(me, kept, gid));
-        self.with(|s| s.transaction.rows = kept.min(s.transaction.rows));
+        self.release_newest(kept);
         self.flush().await;
+    }
+
+    fn release_newest(&self, kept: u32) {
+        if self.has_asked_for_rows() {
+            self.release(|table, me, gid| table.release_rows(me, kept, gid));
+        }
+        self.with(|s| s.transaction.rows = kept.min(s.transaction.rows));
     }
 
     /// Whether the transaction may have the row of one of these locks, in any mode.
