@@ -564,6 +564,7 @@ pub(crate) mod tests {
     }
 
     #[test]
+    #[cfg_attr(miri, ignore = "Miri has no CLOCK_BOOTTIME")]
     fn the_last_awaited_commit_wakes_the_coordinator_and_so_does_other_news() {
         use crate::shmem::imsg::wake;
         let region = Region::new(4, 16);
