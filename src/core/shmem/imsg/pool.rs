@@ -577,8 +577,9 @@ mod tests {
         let total = pool.free_blocks(Class::Local);
         let mut writer = ChainWriter::new(pool, Class::Local, SlotNo(2));
         writer.append(&[1; 60_000]).expect("room");
-        // The process dies before it can drop the writer.
-        std::mem::forget(writer);
+        // The process dies: its own memory goes, and no block is given back.
+        writer.blocks.clear();
+        drop(writer);
         let mut sent = ChainWriter::new(pool, Class::Local, SlotNo(2));
         sent.append(&[1; 20_000]).expect("room");
         let sent = pool.post(sent.finish());
