@@ -56,6 +56,11 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "no member gives any metrics"}
+      - alert: PostgresRNotChecked
+        expr: postgres_r_state{state="online"} == 1 unless on (job, instance) postgres_r_release
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} gives no metrics of its disk, backups and configuration"}
       - alert: PostgresRReleasesDiffer
         expr: count by (job, system_id) (count by (job, system_id, release) (postgres_r_release)) > 1
         for: 1d

@@ -9,6 +9,9 @@ tests:
       - {series: 'postgres_r_state{instance="sick",state="stalled"}', values: 1+0x20}
       - {series: 'postgres_r_state{instance="sound",state="joining"}', values: 0+0x20}
       - {series: 'postgres_r_state{instance="sick",state="joining"}', values: 1+0x20}
+      - {series: 'postgres_r_state{instance="sound",state="online"}', values: 1+0x20}
+      - {series: 'postgres_r_state{instance="sick",state="online"}', values: 1+0x20}
+      - {series: 'postgres_r_release{instance="sound",release="0.1"}', values: 1+0x20}
       - {series: 'postgres_r_failure{instance="sound"}', values: 0+0x20}
       - {series: 'postgres_r_failure{instance="sick"}', values: 1+0x20}
       - {series: 'postgres_r_member_connected{instance="sound"}', values: 1+0x20}
@@ -30,6 +33,7 @@ tests:
           - {labels: '{alertname="PostgresRDown", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRNoWrites", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRNotOpen", instance="sick"}', value: 1}
+          - {labels: '{alertname="PostgresRNotChecked", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRFailure", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRMemberAway", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRLag", instance="sick"}', value: 1}

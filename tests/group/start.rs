@@ -1,6 +1,7 @@
 //! START REPLICATION: what it waits for, what it refuses, and that it leaves nothing behind when it
 //! fails.
 
+use crate::pgr_command::pgr;
 use local_group::group::query_one;
 use local_group::server::wait_for;
 use pgr_core::gcs::egcs::tls::Trust;
@@ -390,11 +391,22 @@ fn assert_refused(group: &TestGroup, made: &str, code: &SqlState) {
 /// Data of stock PostgreSQL 18 has neither the views nor the functions behind them.
 #[test]
 fn data_of_stock_postgresql_can_be_replicated() {
-    let lacks = "SET allow_system_table_mods = on;
-        DELETE FROM pg_proc WHERE proname LIKE 'pg\\_stat\\_get\\_replication\\_%' AND oid > 9000;
-        CREATE TABLE old (id int4 PRIMARY KEY); INSERT INTO old VALUES (1);";
-    let group = group_with("stock-data", filled_first(2), lacks);
+    let functions =
+        "SELECT proname::text COLLATE \"C\", (proargtypes, prorettype, proallargtypes, proargnames,
+        proretset, provolatile, proparallel, proisstrict, prosecdef, prosrc)::text FROM pg_proc";
+    // A release of PostgreSQL leaves these OIDs to patches.
+    let patched = "oid BETWEEN 8000 AND 9999";
+    let lacks = format!(
+        "CREATE TABLE built_in AS {functions} WHERE {patched};
+        SET allow_system_table_mods = on; DELETE FROM pg_proc WHERE {patched};
+        CREATE TABLE old (id int4 PRIMARY KEY); INSERT INTO old VALUES (1);"
+    );
+    let group = group_with("stock-data", filled_first(2), &lacks);
+    let missing =
+        format!("SELECT string_agg(proname, ' ') FROM (TABLE built_in EXCEPT {functions}) f");
     for server in group.running() {
+        let missing: String = query_one(server, "app", &missing).expect("a list");
+        assert_eq!(missing, "postgres_r_test_guard");
         let members = "SELECT count(*) FROM pg_stat_replication_members";
         group.await_value(server, members, 2);
         for view in ["group", "conflicts", "open_transactions"] {
@@ -404,4 +416,25 @@ fn data_of_stock_postgresql_can_be_replicated() {
     }
     group.execute(2, "INSERT INTO old VALUES (2)");
     group.assert_identical();
+
+    let app = format!(
+        "host=127.0.0.1 port={} user=postgres dbname=app",
+        group.servers[0].port
+    );
+    let says = |is_sound: bool, text: &str| {
+        let (succeeded, status) = pgr(&group, &["status", &app], &[]);
+        assert!(succeeded == is_sound && status.contains(text), "{status}");
+    };
+    says(true, env!("CARGO_PKG_VERSION"));
+    // As in a group that an earlier release has begun on such data.
+    let rename = |from: &str, to: &str| {
+        group.execute(
+            1,
+            &format!("ALTER FUNCTION pg_catalog.{from} RENAME TO {to}"),
+        );
+    };
+    rename("postgres_r_version", "hidden_version");
+    says(true, "unknown");
+    rename("pg_stat_get_replication_log", "postgres_r_version");
+    says(false, "member 1 can't be checked: 42883");
 }

@@ -145,7 +145,16 @@ struct Function {
     since: Release,
 }
 
-const FUNCTIONS: [Function; 20] = [
+/// All but `postgres_r_test_guard`, which only tests call.
+const FUNCTIONS: [Function; 21] = [
+    // Every release has its code. Groups that began on stock data have lived without it, and an
+    // earlier `since` would hold up their schema changes during an upgrade.
+    Function {
+        name: "postgres_r_version",
+        arguments: "",
+        rest: "RETURNS text STRICT STABLE PARALLEL SAFE",
+        since: Release::V0_6,
+    },
     Function {
         name: "pg_replication_now",
         arguments: "",

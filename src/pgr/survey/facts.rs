@@ -10,7 +10,7 @@ use crate::target::Answer;
 use local_group::libpq::{Connection, Result};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-const SERVER: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([^,]*)'),
+const SERVER: &str = "SELECT to_regproc('postgres_r_version') IS NOT NULL,
         (SELECT system_identifier FROM pg_control_system()),
         current_setting('archive_mode') <> 'off',
         last_failed_time > coalesce(last_archived_time, '-infinity')
@@ -20,6 +20,9 @@ const SERVER: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([
         to_regproc('pg_stat_get_replication_clock') IS NOT NULL,
         nullif(current_setting('pgr.machine', true), '')
     FROM pg_stat_archiver";
+
+/// Data of stock PostgreSQL lacks the function until all members run 0.6.0.
+const RELEASE: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([^,]*)')";
 
 /// WAL counts as `extended` when it is beyond `max_wal_size`.
 const SLOTS: &str = "SELECT slot_name, invalidation_reason IS NOT NULL, NOT active AND wal_status IN ('extended', 'unreserved')
@@ -96,6 +99,17 @@ pub(super) fn turns_away(error: &str) -> bool {
     signs.iter().any(|sign| error.contains(sign))
 }
 
+/// Whether a member has let `pgr` in, and a query has failed for another reason than the role's
+/// rights. Only the error of a statement begins with its SQLSTATE.
+pub(super) fn fails_query(error: &str) -> bool {
+    let is_sqlstate = |code: &str| {
+        code.len() == 5
+            && (code.bytes()).all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase())
+            && code.bytes().any(|byte| byte.is_ascii_digit())
+    };
+    (error.split_once(": ")).is_some_and(|(code, _)| is_sqlstate(code) && code != "42501")
+}
+
 impl Archiving {
     pub fn name(self) -> Option<&'static str> {
         match self {
@@ -147,6 +161,7 @@ impl Facts {
                     .map(|row| (row.text(0).into(), row.text(1).into())),
             );
         }
+        let release = row.is_true(0).then(|| server.query_one(RELEASE));
         let absence = row.is_true(5).then(|| server.query_opt(ABSENCE));
         let lead = row.is_true(6).then(|| server.query_opt(COMMIT_LEAD));
         let backlog = Backlog::ask(server)?;
@@ -158,7 +173,7 @@ impl Facts {
             machine: row.get(7).map(Into::into),
             commit_lead: lead.transpose()?.flatten().and_then(|row| row.number(0)),
             max_absence: absence.transpose()?.flatten().and_then(|row| row.number(0)),
-            release: row.text(0).into(),
+            release: (release.transpose()?).map_or("unknown".into(), |row| row.text(0).into()),
             system_id: row.text(1).into(),
             configuration: Configuration::ask(server)?,
             is_witness,

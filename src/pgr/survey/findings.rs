@@ -4,7 +4,7 @@ use super::Survey;
 use super::archive::Backlog;
 use super::backups::BackupState;
 use super::configuration::{Kind, Rules};
-use super::facts::{Archiving, Facts, admits, turns_away};
+use super::facts::{Archiving, Facts, admits, fails_query, turns_away};
 use std::collections::BTreeSet;
 
 /// Two clocks may be this far apart. Beyond that, `now()` misleads those who choose a restore's
@@ -31,12 +31,14 @@ impl Survey {
                 Ok(facts) => found.add_member(*id, facts),
                 Err(why) => {
                     let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
-                    match turns_away(&why) {
-                        true => (found.problems)
-                            .push(format!("member {id} lets no new client in: {why}")),
-                        false => (found.notes).push(format!(
+                    if turns_away(&why) {
+                        (found.problems).push(format!("member {id} lets no new client in: {why}"));
+                    } else if fails_query(&why) {
+                        (found.problems).push(format!("member {id} can't be checked: {why}"));
+                    } else {
+                        (found.notes).push(format!(
                             "member {id} is not compared with the others: {why}"
-                        )),
+                        ));
                     }
                 }
             }
@@ -397,6 +399,17 @@ mod tests {
             found.problems,
             ["member 2 keeps more than max_wal_size for the slot s, which nobody reads"]
         );
+    }
+
+    #[test]
+    fn a_query_that_fails_is_a_problem_unless_the_role_lacks_the_right() {
+        let problems = |why: &str| Survey([(1, Err(why.into()))].into()).findings().problems;
+        for why in ["42883: function f() does not exist", "XX000: no entry"] {
+            assert_eq!(problems(why), [format!("member 1 can't be checked: {why}")]);
+        }
+        for why in ["42501: permission denied", "FATAL: role is not there"] {
+            assert!(problems(why).is_empty(), "{why}");
+        }
     }
 
     #[test]
