@@ -18,7 +18,9 @@ pub fn wait(target: &TargetServer, members: usize, timeout: Duration) -> Result<
     let is_ready = move |session: &mut Connection| {
         let report = online(session)?;
         match report.others_in_service().count() + 1 {
-            found if found < members => Err(format!("only {found} of {members} members are")),
+            found if found < members => {
+                Err(format!("only {found} of {members} members are in service"))
+            }
             _ => Ok(()),
         }
     };
