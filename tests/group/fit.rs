@@ -11,6 +11,11 @@ const HARMLESS: &str = "
     CREATE TABLE identified (id int4 NOT NULL UNIQUE);
     ALTER TABLE identified REPLICA IDENTITY USING INDEX identified_id_key;
     INSERT INTO identified VALUES (1); DELETE FROM identified;
+    CREATE TABLE tagged (thing int4 NOT NULL, tag int4 NOT NULL, UNIQUE (thing, tag));
+    INSERT INTO tagged VALUES (1, 1); DELETE FROM tagged;
+    CREATE TYPE mood AS ENUM ('good');
+    CREATE TABLE hashed (id serial, m mood, name varchar, u uuid, n numeric, list int4[], net cidr,
+        during tstzrange, at timestamptz, UNIQUE (id, m, name, u, n, list, net, during, at));
     CREATE TABLE parts (id int4) PARTITION BY LIST (id);
     CREATE TABLE part PARTITION OF parts DEFAULT; CREATE INDEX ON ONLY parts (id);
     CREATE ACCESS METHOD other_name TYPE TABLE HANDLER heap_tableam_handler;
@@ -21,7 +26,7 @@ const HARMLESS: &str = "
     SELECT pg_stat_force_next_flush()";
 
 /// What the query must say, and the statements that give it the reason.
-const FINDINGS: [(&str, &str); 12] = [
+const FINDINGS: [(&str, &str); 14] = [
     (
         "refused|columnar|access method",
         "CREATE FUNCTION handler(internal) RETURNS table_am_handler
@@ -42,7 +47,7 @@ const FINDINGS: [(&str, &str); 12] = [
         "CREATE UNLOGGED SEQUENCE numbers",
     ),
     (
-        "refused|parent|trigger with transition tables",
+        "differs|parent|trigger that fires on replicas\nrefused|parent|trigger with transition tables",
         "ALTER TABLE parent ENABLE ALWAYS TRIGGER t",
     ),
     (
@@ -71,8 +76,17 @@ const FINDINGS: [(&str, &str); 12] = [
         "CREATE TABLE booking (during tsrange, EXCLUDE USING gist (during WITH &&))",
     ),
     (
-        "slow|flags|unique bits, money or text search",
+        "slow|flags|unique key without a hash",
         "CREATE TABLE flags (bits bit(8) UNIQUE)",
+    ),
+    // This type has a hash function of 32 bits only.
+    (
+        "slow|books|unique key without a hash",
+        "CREATE EXTENSION isn; CREATE TABLE books (isbn isbn13 PRIMARY KEY)",
+    ),
+    (
+        "slow|few_id_seq|short sequence",
+        "CREATE TABLE few (id smallserial)",
     ),
 ];
 
