@@ -283,6 +283,30 @@ fn advisory_locks_and_remote_locks_end_in_any_order() {
 }
 
 #[test]
+fn a_home_tells_keys_with_one_hash_code_apart() {
+    let advisory = |id| Lock::new(Space::ADVISORY, id, Mode::Exclusive);
+    let mut seen = BTreeMap::new();
+    let (first, second) = (1..)
+        .map(|n: u64| advisory((2 * n + 1).wrapping_pow(5)))
+        .find_map(|lock| Some((seen.insert(lock.key.hash_code(), lock)?, lock)))
+        .expect("two keys with one hash code");
+    assert_ne!(first.key, second.key);
+    Group::run("one hash code", |group| {
+        assert!(group.acquire(LARGE, &[first]));
+        assert!(group.acquire(OTHER, &[second]));
+        assert!(group.release(OTHER, [second]));
+        assert!(group.acquire(LARGE, &[second]));
+        assert!(group.release(LARGE, [first]));
+        assert!(group.acquire(OTHER, &[first]));
+        assert!(!group.acquire(OTHER, &[second]));
+        assert!(group.release(LARGE, [second]));
+        assert!(group.is_granted(OTHER));
+        assert!(group.release(OTHER, [first, second]));
+        group.assert_idle();
+    });
+}
+
+#[test]
 fn a_long_queue_is_searched_and_granted() {
     Group::run("queue", |group| {
         let lock = |mode| Lock::new(Space::ADVISORY, 1, mode);

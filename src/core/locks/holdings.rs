@@ -1,14 +1,15 @@
 //! The locks that sessions of other members have from this home.
 //!
-//! A transaction may have a million. So no operation passes over the locks of a session: they end
-//! in batches, and [`Holdings::sweep`] frees the memory of a large batch afterwards.
+//! A transaction may have millions. So a lock takes about 40 bytes, as on its own member, and no
+//! operation passes over the locks of a session: they end in batches, and [`Holdings::sweep`] frees
+//! the memory of a large batch afterwards.
 
 use super::key::{Key, Lock, Mode, Owner, Space};
 use super::table::Table;
 use crate::bounds;
 use crate::ids::{Gid, MemberId};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 
 /// Names locks that end together.
@@ -32,27 +33,55 @@ impl Name {
     }
 }
 
+/// A lock without its space. Padding would nearly double its size.
+#[derive(Clone, Copy, Debug)]
+#[repr(C, packed)]
+struct Entry {
+    id: u64,
+    mode: Mode,
+}
+
+impl Entry {
+    fn lock(self, space: Space) -> Lock {
+        Lock::new(space, self.id, self.mode)
+    }
+}
+
 #[derive(Debug)]
 struct Batch {
     name: Name,
-    /// Ids of the keys, with their modes.
-    locks: Vec<(u64, Mode)>,
+    locks: Vec<Entry>,
     has_ended: bool,
 }
 
 impl Batch {
     fn locks(&self) -> impl Iterator<Item = Lock> {
-        (self.locks.iter()).map(|(id, mode)| Lock::new(self.name.space, *id, *mode))
+        (self.locks.iter()).map(|entry| entry.lock(self.name.space))
     }
 }
 
-/// Where a lock is: the number of its batch, and its index there.
-type Place = (u64, usize);
+/// Where a lock is. The places of a key are neighbours in this order, with the oldest batch first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Place {
+    hash_code: u32,
+    batch: u64,
+    index: u32,
+}
+
+impl Place {
+    fn new(key: Key, batch: u64, index: usize) -> Place {
+        Place {
+            hash_code: key.hash_code(),
+            batch,
+            index: u32::try_from(index).expect("a member numbers its locks in 32 bits"),
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Holdings {
     /// A tree, because a hash table would grow in one long step.
-    places: BTreeMap<Key, SmallVec<[Place; 1]>>,
+    places: BTreeSet<Place>,
     batches: BTreeMap<u64, Batch>,
     last_number: u64,
     open: BTreeMap<Name, u64>,
@@ -64,10 +93,13 @@ pub(super) struct Holdings {
 
 impl Holdings {
     fn held(&self, key: Key) -> impl Iterator<Item = (Place, (Owner, Mode))> {
-        let places = self.places.get(&key).into_iter().flatten();
-        places.filter_map(|&(number, at)| {
-            let batch = &self.batches[&number];
-            (!batch.has_ended).then(|| ((number, at), (batch.name.owner, batch.locks[at].1)))
+        let first = Place::new(key, 0, 0);
+        let places = self.places.range(first..);
+        let candidates = places.take_while(move |place| place.hash_code == first.hash_code);
+        candidates.filter_map(move |place| {
+            let batch = &self.batches[&place.batch];
+            let lock = batch.locks[place.index as usize].lock(batch.name.space);
+            (lock.key == key && !batch.has_ended).then_some((*place, (batch.name.owner, lock.mode)))
         })
     }
 
@@ -82,7 +114,10 @@ impl Holdings {
     /// The ids of the keys of a batch.
     pub fn keys(&self, name: Name) -> impl Iterator<Item = u64> {
         let batch = self.open.get(&name).map(|number| &self.batches[number]);
-        batch.into_iter().flat_map(|b| &b.locks).map(|(id, _)| *id)
+        batch
+            .into_iter()
+            .flat_map(|b| &b.locks)
+            .map(|entry| entry.id)
     }
 
     /// The locks that sessions hold.
@@ -132,9 +167,12 @@ impl Holdings {
             self.last_number
         });
         let locks = &mut self.batch(number).locks;
-        let at = locks.len();
-        locks.push((lock.key.id, lock.mode));
-        self.places.entry(lock.key).or_default().push((number, at));
+        let place = Place::new(lock.key, number, locks.len());
+        locks.push(Entry {
+            id: lock.key.id,
+            mode: lock.mode,
+        });
+        self.places.insert(place);
         table.contest(lock, 1);
     }
 
@@ -143,17 +181,18 @@ impl Holdings {
         let own = self
             .held(lock.key)
             .filter(|(_, holder)| *holder == (owner, lock.mode));
-        let Some((place @ (number, at), _)) = own.last() else {
+        let Some((place, _)) = own.last() else {
             return false;
         };
+        let (number, at) = (place.batch, place.index as usize);
         self.unlist(table, lock, place);
         let Batch { name, locks, .. } = self.batch(number);
         locks.swap_remove(at);
         let (name, left) = (*name, locks.len());
-        if let Some(&(id, _)) = locks.get(at) {
-            let places = self.places.get_mut(&Key { id, ..lock.key });
-            let moved = places.into_iter().flatten().find(|p| **p == (number, left));
-            *moved.expect("a listed lock") = place;
+        if let Some(moved) = locks.get(at).map(|entry| entry.lock(name.space).key) {
+            let was_listed = self.places.remove(&Place::new(moved, number, left));
+            assert!(was_listed, "a lock without a place");
+            self.places.insert(Place::new(moved, number, at));
         } else if left == 0 {
             self.batches.remove(&number);
             self.open.remove(&name);
@@ -162,11 +201,8 @@ impl Holdings {
     }
 
     fn unlist(&mut self, table: &mut Table<'_>, lock: Lock, place: Place) {
-        let places = self.places.get_mut(&lock.key).expect("a listed lock");
-        places.retain(|other| *other != place);
-        if places.is_empty() {
-            self.places.remove(&lock.key);
-        }
+        let was_listed = self.places.remove(&place);
+        assert!(was_listed, "a lock without a place");
         table.contest(lock, -1);
     }
 
@@ -204,11 +240,12 @@ impl Holdings {
     /// Removes the last lock of a batch, or the batch if it has none.
     fn pop(&mut self, table: &mut Table<'_>, number: u64) -> Option<Lock> {
         let Batch { name, locks, .. } = self.batch(number);
-        let Some((id, mode)) = locks.pop() else {
+        let Some(entry) = locks.pop() else {
             self.batches.remove(&number);
             return None;
         };
-        let (lock, place) = (Lock::new(name.space, id, mode), (number, locks.len()));
+        let lock = entry.lock(name.space);
+        let place = Place::new(lock.key, number, locks.len());
         self.unlist(table, lock, place);
         Some(lock)
     }

@@ -77,12 +77,18 @@ impl Key {
         self.id >> 32 == DATABASES as u64
     }
 
+    /// Different keys may have the same one.
+    #[must_use]
+    pub const fn hash_code(self) -> u32 {
+        let mixed = (self.id ^ (self.space.0 as u64) << 40 ^ (self.space.1 as u64) << 8)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        (mixed >> 32) as u32
+    }
+
     /// An index into an array whose length is a power of two.
     #[must_use]
     pub const fn bucket(self, length: usize) -> usize {
-        let mixed = (self.id ^ (self.space.0 as u64) << 40 ^ (self.space.1 as u64) << 8)
-            .wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        (mixed >> 40) as usize & (length - 1)
+        (self.hash_code() >> 8) as usize & (length - 1)
     }
 }
 
