@@ -160,8 +160,12 @@ impl Drop for TestGroup {
         let is_shared =
             (self.baseline.take()).is_some_and(|baseline| shared::keep(&group, baseline));
         let dir = group.dir.clone();
-        if !is_shared && let Err(error) = group.purge() {
-            eprintln!("cleaning up {}: {error}", dir.display());
+        let port = group.servers.first().map(|server| server.port);
+        if !is_shared {
+            match group.purge() {
+                Ok(()) => port.into_iter().for_each(ports::retire),
+                Err(error) => eprintln!("cleaning up {}: {error}", dir.display()),
+            }
         }
         fail_on(incidents);
     }
