@@ -5,6 +5,7 @@ use postgres::error::SqlState;
 use postgres::{Client, Error, SimpleQueryMessage};
 use std::process::Stdio;
 use std::thread::JoinHandle;
+use std::time::Instant;
 use support::{TIMEOUT, TestGroup, group_with_local_locks, is_serialization_failure};
 
 /// A counter, rows, and a function that waits until nobody has the advisory lock 77.
@@ -83,12 +84,20 @@ fn a_counter_from_all_members_is_right_without_an_error() {
     let retried = || (1..=3).map(|m| retries(&group, m)).sum::<i64>();
     let mut so_far = retried();
     assert!(so_far > 0);
-    for (round, mode) in (1..).zip(["extended", "prepared"]) {
-        pgbench(&group, mode);
-        assert_eq!(value(), done + more + 180 * round);
-        let now = retried();
-        assert!(now > so_far, "nobody was in the way of {mode}");
-        so_far = now;
+    let mut counted = done + more;
+    for mode in ["extended", "prepared"] {
+        // The programs are so short that one may end before the next has begun.
+        let begun = Instant::now();
+        loop {
+            pgbench(&group, mode);
+            counted += 180;
+            assert_eq!(value(), counted);
+            if retried() > so_far {
+                break;
+            }
+            assert!(begun.elapsed() < TIMEOUT, "nobody was in the way of {mode}");
+        }
+        so_far = retried();
     }
 }
 
