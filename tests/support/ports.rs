@@ -30,7 +30,7 @@ fn ports(base: u16) -> impl Iterator<Item = u16> {
     (base..base + WIDTH - 1).flat_map(|port| [port, port + GROUP_PORT_OFFSET])
 }
 
-/// Returns the port of member 1 for a new group. Its ports stay taken until some time after [`retire`].
+/// Returns the port of member 1 for a new group. Its ports stay taken until [`retire`].
 pub fn take() -> u16 {
     let bind = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
     let (base, lock) = (0..SLOTS)
