@@ -1,6 +1,6 @@
 // Requests through pools, for tests/build/pools.sh, which explains the arguments and the output.
-const fs = require("fs");
-const { setTimeout: pause } = require("timers/promises");
+const fs = require("node:fs");
+const { setTimeout: pause } = require("node:timers/promises");
 const { Pool } = require("pg");
 
 const [stop, lifetime] = process.argv.slice(2);

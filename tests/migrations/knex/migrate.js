@@ -1,6 +1,6 @@
 // Migrates with Knex: migrate.js PORT DATABASE RELEASE.
 // Does so twice, and prints how many migrations it has applied each time.
-const { readdirSync } = require("fs");
+const { readdirSync } = require("node:fs");
 
 const [port, database, release] = process.argv.slice(2);
 const directory = `${__dirname}/migrations`;
