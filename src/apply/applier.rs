@@ -45,7 +45,7 @@ pub struct Applier<'t> {
     pub(super) spans: Vec<Span>,
     pub(super) columns: Columns,
     pub(super) buffers: Vec<TupleBuffer>,
-    pub(super) values: SmallVec<[Option<sys::Datum>; 4]>,
+    pub(super) values: SmallVec<Option<sys::Datum>, 4>,
 }
 
 impl<'t> Applier<'t> {

@@ -286,7 +286,7 @@ fn value(attrs: &Attrs, spans: &[Span], data: &[u8], column: usize) -> Option<sy
 fn key(
     columns: &[u16],
     value: impl Fn(usize) -> Option<sys::Datum>,
-) -> Option<SmallVec<[sys::Datum; 4]>> {
+) -> Option<SmallVec<sys::Datum, 4>> {
     columns
         .iter()
         .map(|column| value((*column).into()))

@@ -66,7 +66,7 @@ pub(super) fn unique_key(
 pub(super) fn unique_values(
     relation: &Relation,
     row: (&[Span], &[u8]),
-) -> Result<SmallVec<[u64; 4]>> {
+) -> Result<SmallVec<u64, 4>> {
     let plain = relation
         .uniques
         .iter()

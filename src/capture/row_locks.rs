@@ -28,7 +28,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 /// The locks of one row.
-pub type Locks = SmallVec<[Lock; 4]>;
+pub type Locks = SmallVec<Lock, 4>;
 
 /// A key that waits for its lock.
 #[derive(Clone, Copy, Debug)]
@@ -340,7 +340,7 @@ pub fn of_value(
 }
 
 /// The keys of a row that are made of plain columns, and checked at once.
-fn plain_keys(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<SmallVec<[u64; 4]>> {
+fn plain_keys(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<SmallVec<u64, 4>> {
     with_scratch(|s| {
         let (_, row) = whole(rel, relation, tuple, &mut s.new)?;
         let mut keys = unique_values(relation, (&s.new, row.data))?;

@@ -41,7 +41,7 @@ pub struct Window {
     /// Place of the index in [`Relation::sorted`].
     index: usize,
     /// One hash for each combination of values in the previous columns.
-    starts: SmallVec<[KeyHash; 1]>,
+    starts: SmallVec<KeyHash, 1>,
     values: Values,
 }
 

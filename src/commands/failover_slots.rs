@@ -39,7 +39,7 @@ pub unsafe fn rows(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         let confirmed = failover::confirmed(&slot);
         let current = shmem::order().shown().max(confirmed);
         let holder = Some(slot.hold.member).filter(|m| *m == shmem::group().me() || can_hold(*m));
-        let placed = Some(confirmed).filter(|_| !slot.is_announced());
+        let placed = (!slot.is_announced()).then_some(confirmed);
         rows.add(&[
             some(slot.title()),
             backend::database_name(databases::oid(slot.database))?,

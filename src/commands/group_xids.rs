@@ -102,7 +102,7 @@ pub fn age(shown: u32, own_age: i32) -> Result<i32> {
     let base = match AGE_BASE.get() {
         (of, base) if of == transaction => base,
         // As in `GetStableLatestTransactionId`, a transaction that has written is of age 0.
-        _ => Some(next).filter(|_| !transaction::has_xid()),
+        _ => (!transaction::has_xid()).then_some(next),
     };
     AGE_BASE.set((transaction, base));
     let Some(number) = number else {

@@ -19,23 +19,28 @@ macro_rules! id {
 id!(
     /// Global transaction id: position of a transaction in the group's total order. It is the same
     /// on every member. 0 is the position before the first transaction.
-    Gid, u64
+    Gid,
+    u64
 );
 id!(
     /// Number of a member in its group, from 1. It is not used again after the member has left.
-    MemberId, u16
+    MemberId,
+    u16
 );
 id!(
     /// Number of starts of a member. It is durable before the member sends anything.
-    Incarnation, u32
+    Incarnation,
+    u32
 );
 id!(
     /// Random id of a group, so that groups with the same name can't be confused.
-    GroupId, u64
+    GroupId,
+    u64
 );
 id!(
     /// An object identifier of PostgreSQL.
-    Oid, u32
+    Oid,
+    u32
 );
 
 /// `FirstNormalObjectId`. initdb made all objects with a lower OID. Of those, only large objects

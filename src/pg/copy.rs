@@ -152,10 +152,8 @@ impl Remote {
         let values = self.query(sql, N, false)?;
         let text =
             |value: &Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into_owned();
-        let rows = values.chunks_exact(N);
-        Ok(rows
-            .map(|row| std::array::from_fn(|i| text(&row[i])))
-            .collect())
+        let (rows, _) = values.as_chunks::<N>();
+        Ok(rows.iter().map(|row| row.each_ref().map(text)).collect())
     }
 
     /// The only value of a query, of type `bytea`.

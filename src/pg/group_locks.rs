@@ -11,17 +11,10 @@ use std::time::Duration;
 
 /// Runs `body` under the lock of the table. `body` must not call PostgreSQL.
 pub fn with_table<T>(body: impl FnOnce(&mut Table<'_>) -> T) -> T {
-    /// Releases the lock, even if `body` panics.
-    struct Release;
-    impl Drop for Release {
-        fn drop(&mut self) {
-            // SAFETY: this process took the lock below.
-            unsafe { sys::pgr_shim_lock_table_unlock() };
-        }
-    }
     // SAFETY: the process has a PGPROC, and takes no other lock while it holds this one.
     unsafe { sys::pgr_shim_lock_table_lock() };
-    let _release = Release;
+    // SAFETY: this process has just taken the lock. It is released even if `body` panics.
+    let _release = std::mem::DropGuard::new((), |()| unsafe { sys::pgr_shim_lock_table_unlock() });
     // SAFETY: the lock keeps all others away.
     body(&mut unsafe { shmem::shared().lock_table() })
 }

@@ -280,7 +280,7 @@ fn needed(indexes: sys::TU_UpdateIndexes) -> Indexes {
 
 /// A value for each of the rows that are written together. Those of small transactions need no
 /// allocation.
-pub type PerRow<T> = SmallVec<[T; 4]>;
+pub type PerRow<T> = SmallVec<T, 4>;
 
 /// Result of updating many rows.
 pub struct Updated {

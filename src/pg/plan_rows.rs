@@ -224,7 +224,7 @@ impl Rows {
     }
 
     /// What the node will do with a row.
-    pub fn targets(&self, row: Tuple) -> Result<SmallVec<[TargetRow; 1]>> {
+    pub fn targets(&self, row: Tuple) -> Result<SmallVec<TargetRow, 1>> {
         // SAFETY: all bytes 0 are a valid target, which the shim replaces.
         let mut all: [TargetRow; TARGETS_MAX] = unsafe { std::mem::zeroed() };
         // SAFETY: a row that `read` has made, and an array of this size.
@@ -232,7 +232,7 @@ impl Rows {
             let room = TARGETS_MAX as c_int;
             sys::pgr_shim_rows_targets(self.0, row.0, all.as_mut_ptr(), room, out, e)
         })?;
-        Ok(SmallVec::from_slice(&all[..count as usize]))
+        Ok(SmallVec::from(&all[..count as usize]))
     }
 
     /// The row that the last target of an UPDATE gets in place of `old`, or that of an INSERT with

@@ -47,18 +47,11 @@ impl Tuple {
 /// Runs `body` with the values that this server has in stock, under their lock. `body` must not
 /// call PostgreSQL.
 pub fn with_ranges<T>(body: impl FnOnce(&Ranges) -> T) -> T {
-    /// Releases the lock, even if `body` panics.
-    struct Release;
-    impl Drop for Release {
-        fn drop(&mut self) {
-            // SAFETY: this process took the lock below.
-            unsafe { sys::pgr_shim_ranges_unlock() };
-        }
-    }
     let ranges = &shmem::sessions().ranges;
     // SAFETY: the process has a PGPROC, and takes no other lock while it holds this one.
     unsafe { sys::pgr_shim_ranges_lock() };
-    let _release = Release;
+    // SAFETY: this process has just taken the lock. It is released even if `body` panics.
+    let _release = std::mem::DropGuard::new((), |()| unsafe { sys::pgr_shim_ranges_unlock() });
     body(ranges)
 }
 

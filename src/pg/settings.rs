@@ -14,7 +14,7 @@ pub struct Settings(BTreeMap<Vec<u8>, CString>);
 /// A `!` before the name marks a privileged assignment, and is no part of the name.
 fn name(assignment: &CStr) -> &[u8] {
     let bytes = assignment.to_bytes();
-    let bytes = bytes.strip_prefix(b"!").unwrap_or(bytes);
+    let bytes = bytes.trim_prefix(b"!");
     bytes.split(|byte| *byte == b'=').next().unwrap_or_default()
 }
 

@@ -202,17 +202,10 @@ pub fn my_slot() -> SlotNo {
 
 /// Runs `body` while no other process writes or removes `pg_group.state`.
 pub fn with_state_lock<T>(body: impl FnOnce() -> T) -> T {
-    /// Releases the lock, even if `body` panics.
-    struct Release;
-    impl Drop for Release {
-        fn drop(&mut self) {
-            // SAFETY: this process took the lock below.
-            unsafe { sys::pgr_shim_state_unlock() };
-        }
-    }
     // SAFETY: the process has a PGPROC. It holds no lock that must be taken after this one.
     unsafe { sys::pgr_shim_state_lock() };
-    let _release = Release;
+    // SAFETY: this process has just taken the lock. It is released even if `body` panics.
+    let _release = std::mem::DropGuard::new((), |()| unsafe { sys::pgr_shim_state_unlock() });
     body()
 }
 

@@ -29,7 +29,7 @@ pub fn note_own() {
     let new = mark << 32 | u64::from(pid.cast_unsigned());
     let fits = |old: u64| (old == 0 || old >> 32 == mark).then_some(new);
     let mut entries = shmem::chores().launchers.iter();
-    entries.any(|entry| entry.fetch_update(SeqCst, SeqCst, fits).is_ok());
+    entries.any(|entry| entry.try_update(SeqCst, SeqCst, fits).is_ok());
 }
 
 /// Whether this singleton has a launcher, and its database lacks the extension of its library.

@@ -3,8 +3,9 @@ description: Gives a bare Debian container the toolchain and the caches that .ci
 runs:
   using: composite
   steps:
-    - uses: dtolnay/rust-toolchain@stable
+    - uses: dtolnay/rust-toolchain@master
       with:
+        toolchain: 1.100.1
         components: clippy, rustfmt
     - uses: mamba-org/setup-micromamba@v2
       with:

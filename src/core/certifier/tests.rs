@@ -589,10 +589,7 @@ fn a_long_writer_is_overtaken_though_it_has_a_reservation() {
     assert_eq!(certify(&mut c, 3, 0, &[locker]), reserved(105, 1));
     // Reads, other relations, and changesets of the member itself still pass.
     let read = key(5, Share, KEY_RELATION | KEY_READ, 0);
-    assert!(matches!(
-        certify(&mut c, 4, 0, &[read]),
-        Verdict::Pass { .. }
-    ));
+    std::assert_matches!(certify(&mut c, 4, 0, &[read]), Verdict::Pass { .. });
     passes(certify(&mut c, 2, 0, &[intent(7, 0)]), 2, 0);
     passes(certify(&mut c, 1, 0, &[intent(5, 0)]), 3, 0);
     assert_eq!(certify(&mut c, 2, 3, &[intent(5, 3)]), reserved(105, 1));
@@ -650,11 +647,11 @@ fn a_reservation_lasts_for_ever() {
     let entries = u64::from(RESERVATION_ENTRIES);
     for last in 0..entries - 1 {
         let verdict = certify(&mut c, 2, last, &[]);
-        assert!(matches!(verdict, Verdict::Pass { .. }));
+        std::assert_matches!(verdict, Verdict::Pass { .. });
     }
     assert_eq!(certify(&mut c, 3, 0, &[intent(5, 0)]), reserved(105, 1));
     let last = c.last_gid().0;
     let verdict = certify(&mut c, 3, last, &[intent(5, last)]);
-    assert!(matches!(verdict, Verdict::Pass { .. }));
+    std::assert_matches!(verdict, Verdict::Pass { .. });
     assert_eq!(c.reservations.held().count(), 0);
 }

@@ -242,7 +242,7 @@ fn damage_inside_of_blocks_is_named() {
     let blocks = blocks(&entries).expect("they are much shorter");
     let bytes = of_blocks(entries.len(), &blocks);
     let c = Changeset::parse(&bytes).expect("nobody looks inside");
-    assert!(matches!(c.open(), Err(DecodeError::Entry(_))));
+    std::assert_matches!(c.open(), Err(DecodeError::Entry(_)));
 }
 
 #[test]

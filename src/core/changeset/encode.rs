@@ -31,7 +31,7 @@ use std::ops::Range;
 type Relation = (Oid, u64, u16);
 
 /// OIDs of relations.
-pub type Relations = SmallVec<[u32; 16]>;
+pub type Relations = SmallVec<u32, 16>;
 
 /// A state to which a builder can return: the start of a subtransaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -709,8 +709,9 @@ impl<S: Sink> Builder<S> {
     /// Relations with keys for changes or locks, in ascending order.
     #[must_use]
     pub fn relations(&self) -> Relations {
-        let mut bytes = SmallVec::<[u8; 512]>::with_capacity(self.keys.len());
-        self.keys.each(&mut |piece| bytes.extend_from_slice(piece));
+        let mut bytes = SmallVec::<u8, 512>::with_capacity(self.keys.len());
+        self.keys
+            .each(&mut |piece| bytes.extend_from_slice_copy(piece));
         let keys = Keys::new(&bytes).filter(|key| key.flags & KEY_READ == 0);
         let mut relations: Relations = keys.map(|key| key.relation).collect();
         relations.sort_unstable();

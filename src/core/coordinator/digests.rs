@@ -102,7 +102,7 @@ impl Digests {
             let gid = Gid(u64::get(from)?);
             let differs_at = u64::get(from)?;
             let has_winner = u64::get(from)? != 0;
-            let winner = Some(u64::get(from)?).filter(|_| has_winner);
+            let winner = has_winner.then_some(u64::get(from)?);
             let mut votes = BTreeMap::new();
             for _ in 0..u32::get(from)? {
                 let member = MemberId(u16::try_from(u64::get(from)?).ok()?);

@@ -93,8 +93,9 @@ impl Results {
     #[must_use]
     pub fn read(&self) -> BTreeMap<u32, Compared> {
         let bytes = fs::read(&self.0).unwrap_or_default();
-        let records = bytes.chunks_exact(Self::RECORD_BYTES);
-        let records = records.filter_map(<(u32, Compared)>::decoded);
+        let (records, _) = bytes.as_chunks::<{ Self::RECORD_BYTES }>();
+        let decode = |record: &[u8; Self::RECORD_BYTES]| <(u32, Compared)>::decoded(record);
+        let records = records.iter().filter_map(decode);
         // A crash may leave zeros.
         records.filter(|(table, _)| *table != 0).collect()
     }

@@ -173,7 +173,7 @@ impl Change {
             Change::Set { name, value } => (name, value),
         };
         let old = File::Settings.read(data_dir)?;
-        let mut lines = without(&name, old.strip_prefix(HEADER).unwrap_or(&old));
+        let mut lines = without(&name, old.trim_prefix(HEADER));
         lines.extend(value.iter().flat_map(|value| line(&name, value)));
         if !lines.is_empty() {
             lines = [HEADER, &lines].concat();

@@ -56,7 +56,8 @@ fn read_marks(data_dir: &Path, name: &str) -> io::Result<Vec<CrashMark>> {
         Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
         read => read?,
     };
-    let marks = bytes.chunks_exact(MARK_BYTES).map(CrashMark::decode);
+    let (marks, _) = bytes.as_chunks::<MARK_BYTES>();
+    let marks = marks.iter().map(|mark| CrashMark::decode(mark));
     Ok(marks.filter(|mark| *mark != CrashMark::default()).collect())
 }
 

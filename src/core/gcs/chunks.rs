@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, Default)]
 pub struct Chunks {
     /// None is empty. A small message has an envelope and its content.
-    chunks: SmallVec<[Bytes; 2]>,
+    chunks: SmallVec<Bytes, 2>,
     len: usize,
 }
 
@@ -141,7 +141,7 @@ impl FromIterator<Bytes> for Chunks {
 
 impl IntoIterator for Chunks {
     type Item = Bytes;
-    type IntoIter = smallvec::IntoIter<[Bytes; 2]>;
+    type IntoIter = smallvec::IntoIter<Bytes, 2>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.chunks.into_iter()

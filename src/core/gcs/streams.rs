@@ -277,7 +277,7 @@ mod tests {
             let chunk = vec![0; all[0].room(here)];
             all[0].send(here, &chunk);
             sent += chunk.len();
-            assert!(matches!(deliver(&mut all, 0)[..], [Event::Data(..)]));
+            std::assert_matches!(deliver(&mut all, 0)[..], [Event::Data(..)]);
         }
         assert_eq!(sent, WINDOW_BYTES);
         all[1].taken(there, TAKEN_BYTES - 1);

@@ -216,7 +216,7 @@ impl Holdings {
         mut freed: impl FnMut(Key),
     ) -> bool {
         let numbers = names.iter().filter_map(|name| self.open.remove(name));
-        let numbers: SmallVec<[u64; 8]> = numbers.collect();
+        let numbers: SmallVec<u64, 8> = numbers.collect();
         let count: usize = numbers.iter().map(|n| self.batches[n].locks.len()).sum();
         if bounds::LOCKS_IN_SLICE.is_exceeded_by(count) {
             table.raise_floor(gid);

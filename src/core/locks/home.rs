@@ -64,7 +64,7 @@ impl Waiter {
 }
 
 /// The holders of a key, in ascending order. Thousands may share one, and as many wait for it.
-struct Holders(SmallVec<[(Mode, Owner); 2]>);
+struct Holders(SmallVec<(Mode, Owner), 2>);
 
 impl Holders {
     fn add(&mut self, holder: (Mode, Owner)) {
@@ -102,7 +102,7 @@ impl Holders {
         })
     }
 
-    fn modes_of(&self, owner: Owner) -> SmallVec<[Mode; 8]> {
+    fn modes_of(&self, owner: Owner) -> SmallVec<Mode, 8> {
         let is_own = |same: &&[(Mode, Owner)]| same.binary_search(&(same[0].0, owner)).is_ok();
         let own = self.by_mode().filter(is_own);
         own.map(|same| same[0].0).collect()
@@ -181,7 +181,7 @@ impl Home {
         let own = table
             .holders(key)
             .map(|(slot, mode)| (Owner { member, slot }, mode));
-        let mut all: SmallVec<_> = self
+        let mut all: SmallVec<_, _> = self
             .holdings
             .holders(key)
             .chain(own)
@@ -343,7 +343,7 @@ impl Home {
         gid: Gid,
         ends: impl Fn(&Name) -> bool,
     ) {
-        let names: SmallVec<[Name; 8]> = self.holdings.names(range).filter(ends).collect();
+        let names: SmallVec<Name, 8> = self.holdings.names(range).filter(ends).collect();
         let freed = |key| {
             self.due
                 .extend(self.queues.contains_key(&key).then_some(key))

@@ -483,8 +483,9 @@ impl BackendLockState {
     /// The session's current transaction, unless its end would not release such a lock.
     #[must_use]
     pub fn progress_for(&self, is_advisory: bool) -> Option<Progress> {
+        let progress = self.progress();
         // If the flag is that of a later transaction, this one has finished.
-        Some(self.progress()).filter(|_| !is_advisory || self.ends_advisory.load(SeqCst))
+        (!is_advisory || self.ends_advisory.load(SeqCst)).then_some(progress)
     }
 
     /// Whether a transaction was ending, and has not finished yet.

@@ -99,10 +99,10 @@ fn a_megabyte_in_many_pieces_arrives_in_order() {
             buf = back;
         }
         assert!(got == all, "bytes differ");
-        assert!(matches!(
+        std::assert_matches!(
             expect(backend, Token::Send(1), &mut others),
             Outcome::Sent(Ok(()))
-        ));
+        );
     });
 }
 
@@ -215,10 +215,10 @@ fn a_write_lands_where_it_should_and_long_lists_are_whole() {
             },
         );
         let mut others = Vec::new();
-        assert!(matches!(
+        std::assert_matches!(
             expect(backend, Token::Log, &mut others),
             Outcome::Written(Ok(()))
-        ));
+        );
         let one = vec![Bytes::from_static(b"0123456789")];
         backend.submit(
             Token::Log,
@@ -229,10 +229,10 @@ fn a_write_lands_where_it_should_and_long_lists_are_whole() {
                 flush: Flush::No,
             },
         );
-        assert!(matches!(
+        std::assert_matches!(
             expect(backend, Token::Log, &mut others),
             Outcome::Written(Ok(()))
-        ));
+        );
         for flush in [Flush::No, Flush::Content, Flush::Whole] {
             backend.submit(
                 Token::Log,
@@ -243,10 +243,10 @@ fn a_write_lands_where_it_should_and_long_lists_are_whole() {
                     flush,
                 },
             );
-            assert!(matches!(
+            std::assert_matches!(
                 expect(backend, Token::Log, &mut others),
                 Outcome::Written(Ok(()))
-            ));
+            );
         }
         let mut got = Vec::new();
         File::open(&path).unwrap().read_to_end(&mut got).unwrap();
@@ -315,10 +315,10 @@ fn an_eventfd_wakes_and_nothing_else_does() {
             .unwrap();
         assert!(others.is_empty() && start.elapsed() >= Duration::from_millis(20));
         event.write(1).unwrap();
-        assert!(matches!(
+        std::assert_matches!(
             expect(backend, Token::Wake, &mut others),
             Outcome::Readable(Ok(()))
-        ));
+        );
     });
 }
 

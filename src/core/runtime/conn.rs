@@ -239,7 +239,7 @@ impl Conn {
         buf: Vec<u8>,
         result: io::Result<usize>,
         now: fn() -> u32,
-        out: &mut SmallVec<[Arrived; 4]>,
+        out: &mut SmallVec<Arrived, 4>,
     ) -> Result<(), Closed> {
         let n = result.map_err(Closed::Io)?;
         if n == 0 {
@@ -378,7 +378,7 @@ impl Conn {
 
     /// Sends the next bytes, and returns those of them that the socket does not take.
     fn send_at_once(&mut self) -> Gather {
-        let (mut taken, mut bytes) = (SmallVec::<[Bytes; 8]>::new(), 0);
+        let (mut taken, mut bytes) = (SmallVec::<Bytes, 8>::new(), 0);
         while self.carries_content() && taken.len() < PIECES_MAX && bytes < SEAL_BYTES {
             let Some(piece) = self.outbox.pop_front() else {
                 break;

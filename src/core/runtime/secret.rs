@@ -89,7 +89,7 @@ pub fn load(path: &Path) -> Result<Vec<Secret>, SecretError> {
 
 /// Parses the content of a secret file: the secret, and those that are accepted beside it.
 pub fn parse(text: &[u8]) -> Result<Vec<Secret>, SecretError> {
-    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
+    let text = text.trim_prefix(BYTE_ORDER_MARK);
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let secrets: Option<Vec<Secret>> = lines.filter(|l| !l.is_empty()).map(secret).collect();
     secrets
@@ -102,7 +102,7 @@ fn secret(digits: &[u8]) -> Option<Secret> {
     if digits.len() != 2 * SECRET_BYTES {
         return None;
     }
-    for (byte, pair) in secret.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in secret.iter_mut().zip(digits.as_chunks::<2>().0) {
         let digit = |d: u8| char::from(d).to_digit(16);
         *byte = u8::try_from(digit(pair[0])? << 4 | digit(pair[1])?).ok()?;
     }
@@ -197,7 +197,7 @@ mod tests {
         create(&path).unwrap();
         let secret = load(&path).unwrap();
         assert!(secret.len() == 1 && secret[0] != [0; SECRET_BYTES]);
-        assert!(matches!(create(&path), Err(SecretError::Io(_))));
+        std::assert_matches!(create(&path), Err(SecretError::Io(_)));
         assert_eq!(load(&path).unwrap(), secret);
         fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
         let open = load(&path).unwrap_err().to_string();

@@ -188,8 +188,9 @@ impl Exports {
                 && place.ended.load(SeqCst) != place.id()
         };
         let place = self.0.iter().find(is_it)?;
+        let file = place.file.get();
         // The place may have gone to another export meanwhile.
-        Some(place.file.get()).filter(|_| is_it(&place))
+        is_it(&place).then_some(file)
     }
 }
 

@@ -173,8 +173,8 @@ impl MemberTable {
     pub fn get(&self) -> Vec<MemberRow> {
         let words = self.0.load();
         let count = (words[0] as usize).min(MEMBERS_MAX);
-        words[1..]
-            .chunks_exact(ROW_WORDS)
+        let (rows, _) = words[1..].as_chunks::<ROW_WORDS>();
+        rows.iter()
             .take(count)
             .map(|w| MemberRow {
                 id: MemberId(w[0] as u16),
@@ -225,8 +225,8 @@ impl OpenTable {
     pub fn get(&self) -> Vec<OpenRow> {
         let words = self.0.load();
         let count = (words[0] as usize).min(OPEN_TRANSACTIONS_MAX);
-        words[1..]
-            .chunks_exact(OPEN_WORDS)
+        let (rows, _) = words[1..].as_chunks::<OPEN_WORDS>();
+        rows.iter()
             .take(count)
             .map(|w| OpenRow {
                 member: MemberId(w[0] as u16),

@@ -31,7 +31,7 @@ impl Pacer {
     pub fn take_turn(&self, now: u64, longest: Duration) -> u64 {
         let interval = self.interval.load(Relaxed);
         let turn = |next: u64| next.clamp(now, now + longest.as_micros() as u64);
-        let before = (self.next).fetch_update(Relaxed, Relaxed, |next| Some(turn(next) + interval));
+        let before = (self.next).try_update(Relaxed, Relaxed, |next| Some(turn(next) + interval));
         before.map_or(now, turn)
     }
 }

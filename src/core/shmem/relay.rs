@@ -58,7 +58,7 @@ impl Relay<'_> {
     pub fn pass_on(self, mut wake: impl FnMut(SlotNo)) {
         for (first, word) in (0..).step_by(64).zip(self.0) {
             let without_lowest = |bits: u64| Some(bits & bits.checked_sub(1)?);
-            while let Ok(bits) = word.fetch_update(SeqCst, SeqCst, without_lowest) {
+            while let Ok(bits) = word.try_update(SeqCst, SeqCst, without_lowest) {
                 wake(SlotNo(first + bits.trailing_zeros()));
             }
         }

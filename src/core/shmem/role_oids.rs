@@ -73,7 +73,7 @@ impl RoleOids {
         let fits = |old: u64| (old == 0 || old & !STATE == key.0).then_some(new);
         let takes = |entry: &AtomicU64| {
             entry
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, fits)
                 .is_ok()
         };
         if !bucket.iter().any(takes) {

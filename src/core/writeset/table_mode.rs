@@ -188,7 +188,7 @@ mod tests {
     fn second(first: i32, mode: i32, lock_gid: u64) -> Verdict {
         let mut certifier = Certifier::new(Config { keys_max: 100 });
         let verdict = certifier.certify(MemberId(1), Gid(0), writeset(first, 0));
-        assert!(matches!(verdict, Verdict::Pass { .. }));
+        std::assert_matches!(verdict, Verdict::Pass { .. });
         certifier.certify(MemberId(2), Gid(lock_gid), writeset(mode, lock_gid))
     }
 
@@ -229,7 +229,7 @@ mod tests {
     fn a_lock_taken_after_the_other_was_given_back_is_no_conflict() {
         for (mode, _) in CONFLICTS {
             for (first, _) in CONFLICTS {
-                assert!(matches!(second(first, mode, 1), Verdict::Pass { .. }));
+                std::assert_matches!(second(first, mode, 1), Verdict::Pass { .. });
             }
         }
     }
@@ -255,7 +255,7 @@ mod tests {
     fn excluded(first: &[Key], second: &[Key]) -> bool {
         let mut certifier = Certifier::new(Config { keys_max: 100 });
         let verdict = certifier.certify(MemberId(1), Gid(0), first.iter().copied());
-        assert!(matches!(verdict, Verdict::Pass { .. }));
+        std::assert_matches!(verdict, Verdict::Pass { .. });
         let verdict = certifier.certify(MemberId(2), Gid(0), second.iter().copied());
         matches!(verdict, Verdict::Conflict { .. })
     }

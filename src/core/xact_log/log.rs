@@ -267,7 +267,7 @@ impl<S: Store> Log<S> {
             };
             entry.to_words()
         });
-        let words: SmallVec<[u64; entry::WORDS]> = entries.collect();
+        let words: SmallVec<u64, { entry::WORDS }> = entries.collect();
         self.0.write(place(first), &words);
         let last = first + (words.len() / entry::WORDS) as u64 - 1;
         self.0.write(HEAD, &[last, first_open]);

@@ -117,7 +117,8 @@ guess_end(const PgrOutside *outside)
 
 	if (is_timed)
 		pgr_set_guess_timer(NULL, 0);
-	is_timed = pgr_guess_is_late = false;
+	is_timed = false;
+	pgr_guess_is_late = false;
 	for (int i = list_length(hidden_scans) - 1; i >= 0; i--)
 	{
 		Scans	   *scans = list_nth(hidden_scans, i);

@@ -338,7 +338,7 @@ impl NodeGuess {
     /// Asks for the foreseen locks, and first for any others that the executor needs now.
     fn ask(&mut self, missing: &[Lock], takes_all: bool) -> Result<()> {
         let foreseen = self.foreseen();
-        let mut unforeseen = Locks::from_slice(missing);
+        let mut unforeseen = Locks::from(missing);
         unforeseen.retain(|lock| foreseen.row_of(&[*lock]).is_none());
         let request = Ahead {
             locks: [&unforeseen[..], &foreseen.locks, &foreseen.later].concat(),
@@ -352,7 +352,7 @@ impl NodeGuess {
         self.note_answer(is_answered);
         // If a lock that the executor needs now was not granted, the executor must go on to wait
         // for it. Remember the lock, so that it is not prefetched again.
-        let mut missing = Locks::from_slice(missing);
+        let mut missing = Locks::from(missing);
         LOCKER.keep_missing(&mut missing);
         self.refused = missing.first().copied().or(self.refused);
         Ok(())

@@ -191,7 +191,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
         }
     }
     if !wanted.is_empty() {
-        let locks: smallvec::SmallVec<[Lock; 4]> = wanted.iter().map(|w| w.lock).collect();
+        let locks: smallvec::SmallVec<Lock, 4> = wanted.iter().map(|w| w.lock).collect();
         if is_optimistic() {
             claim_later(&locks);
         } else {

@@ -55,10 +55,7 @@ pub fn check(input: &[u8]) -> bool {
     // A crash right after the start loses nothing more.
     let (again, segments) = recover::check(&disk, GROUP, ME, &mut |_, _| ()).expect("again");
     assert_same(&again, &log);
-    assert!(matches!(
-        segments.last().map(|s| s.end),
-        Some(SegmentEnd::Clean(_))
-    ));
+    std::assert_matches!(segments.last().map(|s| s.end), Some(SegmentEnd::Clean(_)));
 
     // The writer goes on where the reader has ended.
     if let (Some(&(_, term)), false) = (log.terms.last(), log.marks.is_empty()) {

@@ -532,7 +532,7 @@ impl Session {
             });
             self.state = State::Ready;
             self.watch(c);
-            c.taken = Some(lock).filter(|_| self.fencing_token != 0);
+            c.taken = (self.fencing_token != 0).then_some(lock);
             if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive && self.has_jobs {
                 self.delegate(c, lock.key.id as u32);
             }

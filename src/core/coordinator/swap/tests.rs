@@ -139,7 +139,7 @@ fn the_first_of_two_wins_and_a_member_that_was_away_follows() {
         group.progress(0),
         Some(Progress::Switched([MemberId(3)].into()))
     );
-    assert!(matches!(group.progress(1), Some(Progress::Refused(_))));
+    std::assert_matches!(group.progress(1), Some(Progress::Refused(_)));
     assert_eq!(group.uses, ["first", "first", "old"]);
     group.up[2] = true;
     group.run();

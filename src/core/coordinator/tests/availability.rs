@@ -65,7 +65,7 @@ fn a_change_of_leader_only_takes_longer() {
     b.refuse = None;
     b.gcs(gcs::Event::Primary(true));
     b.deliver_own();
-    assert!(matches!(b.verdicts()[..], [(7, 1, Outcome::Pass { .. })]));
+    std::assert_matches!(b.verdicts()[..], [(7, 1, Outcome::Pass { .. })]);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn without_a_majority_writes_are_refused_until_it_is_back() {
     b.gcs(gcs::Event::Primary(true));
     assert_eq!(b.state(), GroupState::Online);
     b.deliver_own();
-    assert!(matches!(b.verdicts()[..], [(6, 1, Outcome::Pass { .. })]));
+    std::assert_matches!(b.verdicts()[..], [(6, 1, Outcome::Pass { .. })]);
 }
 
 #[test]
@@ -118,5 +118,5 @@ fn a_view_is_passed_on() {
         members: vec![two_voters(0).members[0].clone()],
     };
     b.gcs(gcs::Event::View(alone.clone()));
-    assert!(matches!(&b.effects[..], [Effect::SetView(view)] if *view == alone));
+    std::assert_matches!(&b.effects[..], [Effect::SetView(view)] if *view == alone);
 }

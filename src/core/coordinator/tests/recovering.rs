@@ -181,9 +181,7 @@ fn positions_travel_with_changesets_and_alone_when_it_is_quiet() {
     let mut b = Bench::online();
     b.write(7, 1, 100);
     let (_, payload) = &b.sent[0];
-    assert!(
-        matches!(message::parse(payload), Ok(Message::Changeset(r, _)) if r == Report::default())
-    );
+    std::assert_matches!(message::parse(payload), Ok(Message::Changeset(r, _)) if r == Report::default());
     b.deliver_own();
     b.committed(1);
     b.ticks(PARAMETERS.status_ticks);
@@ -193,7 +191,7 @@ fn positions_travel_with_changesets_and_alone_when_it_is_quiet() {
         committed: Gid(1),
         flushed: Gid(1),
     };
-    assert!(matches!(message::parse(&b.sent[0].1), Ok(Message::Status(r, _)) if r == one));
+    std::assert_matches!(message::parse(&b.sent[0].1), Ok(Message::Status(r, _)) if r == one);
     b.deliver_own();
     b.ticks(10 * PARAMETERS.status_ticks);
     assert!(b.sent.is_empty(), "nothing moved");

@@ -192,7 +192,7 @@ fn a_request_that_was_not_sent_is_taken_back() {
     b.reserve(8);
     b.refuse = None;
     b.ticks(1);
-    assert!(matches!(b.on_their_way()[..], [Message::Reserve(..)]));
+    std::assert_matches!(b.on_their_way()[..], [Message::Reserve(..)]);
     b.gcs(gcs::Event::Primary(false));
     b.ticks(PARAMETERS.quorum_ticks);
     assert_eq!(b.state(), GroupState::NoQuorum);

@@ -201,10 +201,7 @@ fn a_changeset_whose_worker_gave_up_may_still_fail() {
     });
     b.applies();
     b.deliver_own();
-    assert!(matches!(
-        b.verdicts()[..],
-        [(7, 1, Outcome::Conflict { .. })]
-    ));
+    std::assert_matches!(b.verdicts()[..], [(7, 1, Outcome::Conflict { .. })]);
     assert!(b.applies().is_empty());
 }
 

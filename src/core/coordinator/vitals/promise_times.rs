@@ -77,7 +77,7 @@ struct Sample {
     gid: Gid,
     sent: Time,
     ordered: Time,
-    promises: SmallVec<[(MemberId, Time); 4]>,
+    promises: SmallVec<(MemberId, Time), 4>,
 }
 
 /// The timed commits of this member.

@@ -132,7 +132,7 @@ fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
         });
         if done.is_err() {
             assert!(own.join(VERSION).exists() && own.join("global/pg_control").exists());
-            assert!(matches!(adopt(&own).unwrap(), Adoption::Done { .. }));
+            std::assert_matches!(adopt(&own).unwrap(), Adoption::Done { .. });
         }
         let new = "backup_label base/5/2 global/pg_control pg_group.tablespaces/1/PG_18_1/16384/3 \
             pg_tblspc/30/PG_18_1/16384/2 pg_tblspc/31/PG_18_1/16384/3 pg_wal/2";
@@ -209,10 +209,7 @@ fn what_came_during_the_copy_is_kept() {
 fn the_copy_for_an_empty_server_does_not_replace_a_group_that_it_has_begun() {
     let servers = Servers::new("newcomer");
     servers.copy(Successor::Newcomer);
-    assert!(matches!(
-        adopt(&servers.own()).unwrap(),
-        Adoption::Refused(_)
-    ));
+    std::assert_matches!(adopt(&servers.own()).unwrap(), Adoption::Refused(_));
     assert_eq!(servers.with("new"), "");
 }
 

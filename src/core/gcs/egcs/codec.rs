@@ -143,7 +143,7 @@ pub struct Writer {
     /// The fields so far.
     pub fields: Vec<u8>,
     /// Shared chunks, each with the number of bytes of `fields` before it.
-    shared: SmallVec<[(usize, Bytes); 1]>,
+    shared: SmallVec<(usize, Bytes), 1>,
 }
 
 impl Writer {

@@ -116,7 +116,7 @@ impl Node {
         let index = log.persisted;
         let stored = self.quorum.origins.partition_point(|(at, _)| *at <= index);
         let origins = self.quorum.origins.drain(..stored).map(|(_, id)| id);
-        let origins: SmallVec<[MemberId; 8]> = origins.collect();
+        let origins: SmallVec<MemberId, 8> = origins.collect();
         if index <= self.quorum.told.max(log.committed) || !log.match_term(index, term) {
             return;
         }
@@ -130,7 +130,7 @@ impl Node {
             true => leads,
             false => origins.contains(id) && self.other_leader() != Some(*id),
         };
-        let receivers: SmallVec<[MemberId; 8]> = peers.map(|(id, _)| id).filter(needs_it).collect();
+        let receivers: SmallVec<MemberId, 8> = peers.map(|(id, _)| id).filter(needs_it).collect();
         self.quorum.told = index;
         if leads && !receivers.is_empty() {
             self.quorum.reach = index;
@@ -163,7 +163,7 @@ impl Node {
             index => index.map_or(0, |index| bound.min(*index)),
         };
         let voters = self.order.members().values().filter(|m| m.voter);
-        let mut stored: SmallVec<[u64; 8]> = voters.map(|m| stored_by(m.id)).collect();
+        let mut stored: SmallVec<u64, 8> = voters.map(|m| stored_by(m.id)).collect();
         stored.sort_unstable_by(|a, b| b.cmp(a));
         if let Some(index) = stored.get(self.majority() - 1) {
             self.raft.raft.raft_log.maybe_commit(*index, quorum.term);

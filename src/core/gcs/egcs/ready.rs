@@ -193,7 +193,7 @@ impl Node {
             .keys()
             .filter(|id| **id != self.config.me);
         let unaware = others.filter(|id| !self.finds_out(**id, announced));
-        for id in unaware.copied().collect::<SmallVec<[MemberId; 8]>>() {
+        for id in unaware.copied().collect::<SmallVec<MemberId, 8>>() {
             self.raft.raft.send_append(id.0.into());
         }
     }

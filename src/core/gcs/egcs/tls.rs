@@ -360,7 +360,7 @@ impl Channel {
     pub fn seal(&mut self, content: &[Bytes], out: &mut dyn Write) {
         let bytes: usize = content.iter().map(Bytes::len).sum();
         if bytes > 0 {
-            let slices: SmallVec<[IoSlice; 8]> = content.iter().map(|p| IoSlice::new(p)).collect();
+            let slices: SmallVec<IoSlice, 8> = content.iter().map(|p| IoSlice::new(p)).collect();
             // Without a limit, all of it is taken.
             let taken = self.0.writer().write_vectored(&slices);
             debug_assert!(matches!(taken, Ok(n) if n == bytes));

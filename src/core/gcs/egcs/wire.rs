@@ -12,7 +12,7 @@ use crate::limits::{
 };
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{ConfChangeType, Message, MessageType};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::slice;
 
 /// Maximum size of the context of a heartbeat or a vote.
@@ -441,10 +441,10 @@ const WHOLE: u8 = 0;
 const PART: u8 = 1;
 
 /// Splits a frame into pieces of at most [`FRAME_PART_BYTES`] and a small header.
-pub fn pieces(frame: &Frame, number: u32) -> SmallVec<[Chunks; 1]> {
+pub fn pieces(frame: &Frame, number: u32) -> SmallVec<Chunks, 1> {
     let whole = frame.encode();
     if whole.len() <= FRAME_PART_BYTES {
-        return smallvec![whole];
+        return SmallVec::from([whole]);
     }
     let parts = whole.skip(size_of_val(&WHOLE)).parts(FRAME_PART_BYTES);
     let count = parts.len() as u32;

@@ -390,7 +390,7 @@ impl<S: Server> Manager<S> {
             self.is_served(request.locks.space()) && !request.locks.iter().any(is_lent)
         });
         // Each grant may change who is in the way of a doubted request, so these come last.
-        let (doubted, served): (SmallVec<[Waiter; 2]>, _) =
+        let (doubted, served): (SmallVec<Waiter, 2>, _) =
             due.partition(|waiter| self.is_doubted(waiter.owner, waiter.number));
         debug_assert!(
             (served.iter().chain(&doubted)).all(|w| self.is_home_of(w.request.locks.space())),

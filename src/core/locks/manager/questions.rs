@@ -21,7 +21,7 @@ pub(super) struct Pending {
     pub number: u64,
     pub question: Question,
     /// The members that have not answered.
-    awaited: SmallVec<[MemberId; 4]>,
+    awaited: SmallVec<MemberId, 4>,
     /// Highest GID in the answers of the others.
     gid: Gid,
 }
@@ -126,7 +126,7 @@ impl<S: Server> Manager<S> {
         self.settle();
     }
 
-    fn open(&mut self, ticket: Ticket, question: Question, awaited: SmallVec<[MemberId; 4]>) {
+    fn open(&mut self, ticket: Ticket, question: Question, awaited: SmallVec<MemberId, 4>) {
         let (number, gid) = (ticket.number, Gid::ZERO);
         if number != 0 {
             self.pending.insert(
@@ -149,7 +149,7 @@ impl<S: Server> Manager<S> {
     }
 
     /// The members that must know of a lock.
-    pub(super) fn homes(&self, lock: Lock) -> SmallVec<[MemberId; 4]> {
+    pub(super) fn homes(&self, lock: Lock) -> SmallVec<MemberId, 4> {
         if !lock.key.space.is(Space::REMOTE_LOCKS) {
             return [self.directory.home(lock.key.space).member]
                 .into_iter()
@@ -159,8 +159,8 @@ impl<S: Server> Manager<S> {
         self.links.keys().copied().chain(own).collect()
     }
 
-    fn send_to_others(&mut self, message: &Message) -> SmallVec<[MemberId; 4]> {
-        let members: SmallVec<[MemberId; 4]> = self.links.keys().copied().collect();
+    fn send_to_others(&mut self, message: &Message) -> SmallVec<MemberId, 4> {
+        let members: SmallVec<MemberId, 4> = self.links.keys().copied().collect();
         members
             .iter()
             .for_each(|member| self.send(*member, message.clone()));
@@ -168,7 +168,7 @@ impl<S: Server> Manager<S> {
     }
 
     /// Sends a question on. Returns the members that must answer.
-    fn ask(&mut self, ticket: Ticket, question: Question) -> SmallVec<[MemberId; 4]> {
+    fn ask(&mut self, ticket: Ticket, question: Question) -> SmallVec<MemberId, 4> {
         let (space, fetches, message) = match question {
             Question::Acquire { request, fetches } => {
                 let round = self.server.with_table(|table| table.round(ticket.slot));
@@ -238,7 +238,7 @@ impl<S: Server> Manager<S> {
 
     /// Withdraws the open question of a session, and tells other members what it has released.
     /// Returns these members.
-    pub(super) fn flush(&mut self, ticket: Ticket) -> SmallVec<[MemberId; 4]> {
+    pub(super) fn flush(&mut self, ticket: Ticket) -> SmallVec<MemberId, 4> {
         let mut told: BTreeMap<MemberId, Vec<Lock>> = BTreeMap::new();
         let (mut locks, gid) = self
             .server
@@ -262,7 +262,7 @@ impl<S: Server> Manager<S> {
         mut told: BTreeMap<MemberId, Vec<Lock>>,
         locks: Vec<Lock>,
         gid: Gid,
-    ) -> SmallVec<[MemberId; 4]> {
+    ) -> SmallVec<MemberId, 4> {
         for lock in locks {
             for member in self.homes(lock) {
                 told.entry(member).or_default().push(lock);

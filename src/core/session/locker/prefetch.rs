@@ -71,7 +71,7 @@ impl<B: Backend> Locker<B> {
     }
 
     /// Keeps only the locks that would still cost a round trip.
-    pub fn keep_missing(&self, locks: &mut SmallVec<[Lock; 4]>) {
+    pub fn keep_missing(&self, locks: &mut SmallVec<Lock, 4>) {
         (self.0).with_table(|table| locks.retain(|lock| self.is_missing(table, *lock)));
     }
 

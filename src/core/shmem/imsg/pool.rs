@@ -384,7 +384,7 @@ pub struct ChainWriter<'a> {
     class: Class,
     owner: SlotNo,
     /// All blocks but the last are full.
-    blocks: SmallVec<[u32; 4]>,
+    blocks: SmallVec<u32, 4>,
     len: usize,
 }
 

@@ -34,7 +34,7 @@ pub fn notify_commit(shared: Shared, slot: SlotNo) {
     let bell = &shared.control().bell;
     let sleeping = &bell.coordinator_sleeping;
     if sleeping
-        .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less)
+        .try_update(Ordering::SeqCst, Ordering::SeqCst, one_less)
         .is_err()
     {
         wake(bell);
