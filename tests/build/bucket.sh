@@ -163,10 +163,18 @@ date_backup() { # its start
 		on d pgbackrest annotate --config="$homes/bucket.conf" --log-level-file=off --stanza="$stanza" --set="$backup" \
 			--annotation=last-commit= --annotation=time-before="$1"
 }
-# Recovery meets no commit between the start of this backup and its end.
+next_xid() { ask a CHECKPOINT >/dev/null && ask a 'SELECT next_xid FROM pg_control_checkpoint()'; }
+# Sets `before` and `begun`, commits, and backs up. It fails if autovacuum, say, commits during the
+# backup: PostgreSQL itself would refuse to stop there, and pgr's check would not be reached.
+commit_before() { # command that backs up…
+	local xid
+	begun=$EPOCHSECONDS
+	before=$(ask a 'SELECT pg_replication_now()') && ask a 'INSERT INTO items VALUES (3)' &&
+		xid=$(next_xid) && "$@" && gives "$xid" next_xid
+}
 misdated() {
-	local before after begun=$EPOCHSECONDS
-	before=$(ask a 'SELECT pg_replication_now()') && ask a 'DELETE FROM items' && on a pgr backup now -D data &&
+	local before after begun
+	at_last commit_before on a pgr backup now -D data &&
 		after=$(ask a 'SELECT pg_replication_now()') && archived && date_backup $((begun - 600)) &&
 		prints 'right checksums' d pgr backup verify "${bucket[@]}" --to "$after" &&
 		refused 'past its target, after GID' on d pgr backup verify "${bucket[@]}" --to "$before" &&
@@ -176,13 +184,15 @@ misdated() {
 }
 step "a restore that would end past its target is refused" logged misdated
 # The member begins a new stanza, which lacks the last commit of its backup.
-misdated_first() {
-	local before segment stanza begun=$EPOCHSECONDS
-	before=$(ask a 'SELECT pg_replication_now()') && ask a 'DELETE FROM items' &&
-		segment=$(ask a 'SELECT pg_walfile_name(pg_switch_wal())') && at_last is_archived "$segment" &&
+begin_stanza() {
+	local segment
+	segment=$(ask a 'SELECT pg_walfile_name(pg_switch_wal())') && at_last is_archived "$segment" &&
 		rm "${data_of[a]}/pgr.stanza" && at_last test -e "${data_of[a]}/pgr.stanza" &&
-		read -r stanza _ <"${data_of[a]}/pgr.stanza" && says a "took a full backup in stanza $stanza" &&
-		archived && date_backup $((begun - 600)) &&
+		read -r stanza _ <"${data_of[a]}/pgr.stanza" && says a "took a full backup in stanza $stanza"
+}
+misdated_first() {
+	local before stanza begun
+	at_last commit_before begin_stanza && archived && date_backup $((begun - 600)) &&
 		refused 'past its target, after GID' on d pgr backup verify "${bucket[@]}" --to "$before" "$stanza" &&
 		date_backup "$begun"
 }
