@@ -117,9 +117,11 @@ impl Server {
 
     fn carry_out_all(&mut self, ctx: &mut Context, effects: Vec<Effect>) {
         if let Some(running) = &self.running {
-            ctx.check
-                .locks
-                .follow(running.replica.locks().directory(), ctx.clock.get());
+            ctx.check.locks.follow(
+                self.site,
+                running.replica.locks().directory(),
+                ctx.clock.get(),
+            );
         }
         effects
             .into_iter()

@@ -23,7 +23,9 @@ pub struct Checker {
     /// The directory at the end of the order.
     pub directory: Directory,
     /// When a member has last begun to hold locks, in µs.
-    pub complete_since: u64,
+    complete_since: u64,
+    /// For each site, how many such members it knows of, and when it has learned of the last.
+    known: BTreeMap<usize, (usize, u64)>,
     /// For each site whose member has lagged, when that ended.
     lagged: BTreeMap<usize, u64>,
     /// The changesets that were sent, by their bytes.
@@ -70,8 +72,20 @@ impl Checker {
         self.directory.fencing_tokens.len()
     }
 
-    /// A member has this directory, at this time.
-    pub fn follow(&mut self, directory: &Directory, now: u64) {
+    /// Whether a site has known all members that hold locks since before a time. A member that
+    /// it learns of later gets no job from it, and catches up by the order.
+    pub fn knew_all(&self, site: usize, time: u64) -> bool {
+        let (members, since) = self.known[&site];
+        members >= self.members() && time > since.max(self.complete_since)
+    }
+
+    /// The member of a site has this directory, at this time.
+    pub fn follow(&mut self, site: usize, directory: &Directory, now: u64) {
+        let (members, since) = self.known.entry(site).or_default();
+        if directory.fencing_tokens.len() > *members {
+            *since = now;
+        }
+        *members = directory.fencing_tokens.len();
         if directory.version > self.directory.version {
             if directory.fencing_tokens.len() > self.members() {
                 self.complete_since = now;

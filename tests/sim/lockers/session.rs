@@ -288,7 +288,7 @@ impl Session {
             }
             Returned::Collected(Outcome::Granted(_), job, began) => {
                 let done = c.check.jobs.get(&job).copied().unwrap_or_default();
-                let may_lack = c.habits.has_faults || began <= c.check.complete_since;
+                let may_lack = c.habits.has_faults || !c.check.knew_all(c.site, began);
                 let lacking = c.check.members().checked_sub(done + 1);
                 assert!(
                     may_lack || lacking.is_some_and(|n| n <= c.check.laggards(c.site, began)),
