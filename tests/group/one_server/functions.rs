@@ -26,11 +26,13 @@ fn assert_seen_after_waits(group: &TestGroup, around: &str) {
     let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
     for holder in [1, 3] {
         for (hold, wait) in GATES {
-            let mut gate = session(group, holder, &format!("BEGIN; {hold}"));
+            let gate = session(group, holder, &format!("BEGIN; {hold}"));
             let wanted = number(&mut group.client(3), "SELECT sum(v) + 1 FROM t");
             let sql = around.replace("{}", &format!("SELECT sum_after('{wait}')"));
             let mut held = None;
             let found = std::thread::scope(|scope| {
+                // A failure must open the gate, or the scope would wait for the caller for ever.
+                let mut gate = gate;
                 let (go, gone) = std::sync::mpsc::channel();
                 let caller = scope.spawn(move || {
                     outcome_beside(group, 3, &sql, || gone.recv().expect("the test goes on"))
