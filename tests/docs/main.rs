@@ -1,4 +1,5 @@
-//! The project's pages lead somewhere: their links, and the files and tests that they name.
+//! The project's pages lead somewhere: their links, and the files and tests that they name. And
+//! the manual describes the present release.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -139,4 +140,22 @@ fn the_book_has_every_page() {
     pages(&docs, &mut all);
     all.retain(|page| !listed.contains(page) && !page.ends_with("SUMMARY.md"));
     assert!(all.is_empty(), "not in SUMMARY.md: {all:#?}");
+}
+
+#[test]
+fn only_upgrades_older_modes_and_measurements_name_earlier_releases() {
+    let root = support::checkout();
+    let commits = std::fs::read_to_string(root.join("tests/released/commits")).expect("releases");
+    let releases = Vec::from_iter(commits.lines().filter_map(|l| l.split(' ').next()));
+    let names_one = |page: &PathBuf| {
+        let text = std::fs::read_to_string(page).expect("UTF-8");
+        text.split(|c: char| !c.is_ascii_digit() && c != '.')
+            .any(|number| releases.contains(&number.trim_matches('.')))
+    };
+    let mut all = Vec::new();
+    pages(&root.join("docs"), &mut all);
+    all.retain(names_one);
+    all.sort();
+    let wanted = ["benchmarks.md", "local-locks.md", "upgrades.md"];
+    assert_eq!(all, wanted.map(|page| root.join("docs").join(page)));
 }
