@@ -22,9 +22,7 @@ pub struct Checker {
     pub counts: Counts,
     /// The directory at the end of the order.
     pub directory: Directory,
-    /// When a member has last begun to hold locks, in µs.
-    complete_since: u64,
-    /// For each site, how many such members it knows of, and when it has learned of the last.
+    /// For each site, how many members hold locks as far as it knows, and when that last rose.
     known: BTreeMap<usize, (usize, u64)>,
     /// For each site whose member has lagged, when that ended.
     lagged: BTreeMap<usize, u64>,
@@ -76,7 +74,7 @@ impl Checker {
     /// it learns of later gets no job from it, and catches up by the order.
     pub fn knew_all(&self, site: usize, time: u64) -> bool {
         let (members, since) = self.known[&site];
-        members >= self.members() && time > since.max(self.complete_since)
+        members >= self.members() && time > since
     }
 
     /// The member of a site has this directory, at this time.
@@ -87,9 +85,6 @@ impl Checker {
         }
         *members = directory.fencing_tokens.len();
         if directory.version > self.directory.version {
-            if directory.fencing_tokens.len() > self.members() {
-                self.complete_since = now;
-            }
             self.directory = directory.clone();
         }
     }
