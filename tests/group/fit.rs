@@ -13,6 +13,10 @@ const HARMLESS: &str = "
     INSERT INTO identified VALUES (1); DELETE FROM identified;
     CREATE TABLE tagged (thing int4 NOT NULL, tag int4 NOT NULL, UNIQUE (thing, tag));
     INSERT INTO tagged VALUES (1, 1); DELETE FROM tagged;
+    CREATE TABLE covering (id int4 NOT NULL, v int4, UNIQUE (id) INCLUDE (v));
+    INSERT INTO covering VALUES (1); DELETE FROM covering;
+    CREATE TABLE one_null (id int4 UNIQUE NULLS NOT DISTINCT);
+    INSERT INTO one_null VALUES (NULL); DELETE FROM one_null;
     CREATE TYPE mood AS ENUM ('good');
     CREATE TABLE hashed (id serial, m mood, name varchar, u uuid, n numeric, list int4[], net cidr,
         during tstzrange, at timestamptz, UNIQUE (id, m, name, u, n, list, net, during, at));
@@ -26,7 +30,7 @@ const HARMLESS: &str = "
     SELECT pg_stat_force_next_flush()";
 
 /// What the query must say, and the statements that give it the reason.
-const FINDINGS: [(&str, &str); 14] = [
+const FINDINGS: [(&str, &str); 16] = [
     (
         "refused|columnar|access method",
         "CREATE FUNCTION handler(internal) RETURNS table_am_handler
@@ -60,6 +64,11 @@ const FINDINGS: [(&str, &str); 14] = [
         "UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'parent_name_key'::regclass",
     ),
     (
+        "differs|cache|unlogged\nfinish first|cache_pkey|invalid index",
+        "CREATE UNLOGGED TABLE cache (id int4 PRIMARY KEY);
+        UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'cache_pkey'::regclass",
+    ),
+    (
         "finish first|part|half detached",
         "UPDATE pg_inherits SET inhdetachpending = true WHERE inhrelid = 'part'::regclass",
     ),
@@ -70,6 +79,11 @@ const FINDINGS: [(&str, &str); 14] = [
     (
         "slow|events|no key",
         "DELETE FROM events; SELECT pg_stat_force_next_flush()",
+    ),
+    (
+        "slow|optional|no key",
+        "CREATE TABLE optional (a int4 NOT NULL, b int4, UNIQUE (a, b));
+        INSERT INTO optional VALUES (1); DELETE FROM optional; SELECT pg_stat_force_next_flush()",
     ),
     (
         "slow|booking|exclusion constraint",

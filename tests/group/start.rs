@@ -309,7 +309,15 @@ fn start_refuses_what_would_not_be_replicated() {
     let unique = group.client(1).batch_execute(concurrently);
     unique.expect_err("v is not unique");
     assert_refused(&group, concurrently, &not_now);
-    group.execute(1, "DROP INDEX i");
+    group.execute(
+        1,
+        "DROP INDEX i; CREATE UNLOGGED TABLE u AS SELECT 1 AS v FROM t",
+    );
+    let concurrently = "CREATE UNIQUE INDEX CONCURRENTLY i ON u (v)";
+    let unique = group.client(1).batch_execute(concurrently);
+    unique.expect_err("v is not unique");
+    assert_refused(&group, concurrently, &not_now);
+    group.execute(1, "DROP TABLE u");
     // By the extended protocol, too.
     group.client(1).execute(START, &[]).expect("START");
     assert!(is_formed(&group));

@@ -73,7 +73,7 @@ const OBSTACLES: &[Obstacle] = &[
     // Some statements use several transactions, and replication must not miss one of them.
     Obstacle {
         query: c"SELECT 'index ' || c.oid::regclass FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid \
-            WHERE NOT i.indisvalid AND c.relkind = 'i' AND c.relpersistence = 'p' \
+            WHERE NOT i.indisvalid AND c.relkind = 'i' AND c.relpersistence <> 't' \
             UNION ALL SELECT 'partition ' || inhrelid::regclass FROM pg_inherits WHERE inhdetachpending",
         code: "55000",
         message: "this database has indexes or partitions that are not valid",
