@@ -43,7 +43,11 @@ pub fn begin(is_unique: bool, tables: &[u32]) -> Result<()> {
     {
         Need {
             what: "create a unique index concurrently",
-            instead: "leave out CONCURRENTLY",
+            // A plain build on a local unlogged table needs all members, too.
+            instead: match relation::persistence_and_kind(*table)?.0 {
+                b'u' => "leave out UNIQUE",
+                _ => "leave out CONCURRENTLY",
+            },
         }
         .check_present()?;
     }

@@ -36,6 +36,11 @@ fn rows_survive_set_unlogged_and_set_logged_on_any_members() {
     );
     assert_eq!(values(&group, COUNT), ["180", "190", "190"]);
     group.servers[0].stop(StopMode::Immediate).expect("stop");
+    let unique = "CREATE UNIQUE INDEX CONCURRENTLY ON t (id)";
+    let unique = group.client(2).batch_execute(unique).expect_err("away");
+    let hint = unique.as_db_error().and_then(|e| e.hint());
+    assert_eq!(hint, Some("Start that member, or leave out UNIQUE."));
+    group.execute(2, "CREATE INDEX CONCURRENTLY ON t (id)");
     let away = group
         .client(2)
         .batch_execute("ALTER TABLE t SET LOGGED")
