@@ -38,7 +38,8 @@ pub fn run(seconds: u32, port: u16, dir: Option<PathBuf>) -> Result<ExitCode> {
         let path = bin.display().to_string();
         let path = shlex::try_quote(&path).unwrap_or(path.as_str().into());
         println!("\nThese commands start a group to play with, and say how to connect to it:\n");
-        println!("    export PATH={path}:$PATH\n    pgr up -D /tmp/play");
+        println!("    export PATH={path}:$PATH\n    pgr up -D play --port 5501");
+        println!("\n`pgr down -D play --purge` removes that group again.");
     }
     outcome
 }
