@@ -218,7 +218,7 @@ impl Resyncer {
             _ if !self.is_whole && now.providers().is_empty() => {
                 format!("no member that it could copy has GID {}", now.passive.needs)
             }
-            (Replaceability::Pending, _) => "it looks what a new copy would delete".into(),
+            (Replaceability::Pending, _) => "it is checking what a resync would delete".into(),
             (Replaceability::Kept(obstacle), _) => {
                 format!("this server keeps its data, because {obstacle}")
             }

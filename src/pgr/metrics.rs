@@ -31,9 +31,9 @@ const FAILURE: Metric = (
 const GROUP: &[Metric] = &[
     FAILURE,
     ("incarnation", "incarnation", "How often this member has started."),
-    ("last_committed_gid", "last_committed_gid", "The position up to which this member shows all transactions."),
-    ("last_ordered_gid", "last_ordered_gid", "The last position that the group has ordered."),
-    ("flushed_gid", "flushed_gid", "The position up to which WAL is on disk."),
+    ("last_committed_gid", "last_committed_gid", "The GID up to which this member shows all transactions."),
+    ("last_ordered_gid", "last_ordered_gid", "The last GID that the group has ordered."),
+    ("flushed_gid", "flushed_gid", "The GID up to which WAL is on disk."),
     ("apply_queue", "apply_queue", "Transactions that wait to be applied here."),
     ("in_flight", "in_flight", "Transactions of this member that wait for the group."),
     ("members", "members", "Members of the group."),
@@ -52,8 +52,8 @@ const GROUP: &[Metric] = &[
 const MEMBER: &[Metric] = &[
     ("is_self", "is_self", "Whether this is the member that was asked."),
     ("connected", "connected", "Whether the member is connected."),
-    ("last_committed_gid", "last_committed_gid", "The position up to which the member shows all transactions."),
-    ("flushed_gid", "flushed_gid", "The position up to which the member's WAL is on disk."),
+    ("last_committed_gid", "last_committed_gid", "The GID up to which the member shows all transactions."),
+    ("flushed_gid", "flushed_gid", "The GID up to which the member's WAL is on disk."),
     ("is_leader", "is_leader", "Whether the member leads."),
     ("leader_priority", "leader_priority", "The member's replication_leader_priority."),
     ("term", "term", "The term of the leader that the member knows."),

@@ -119,7 +119,7 @@ impl LocalGroup {
         if LocalGroup::is_in(dir) {
             return Err(LocalGroupError::new(
                 step,
-                "there is a cluster already; `pgr down --purge` removes it",
+                "there is a group already; `pgr down --purge` removes it",
             ));
         }
         std::fs::create_dir_all(dir).map_err(|e| LocalGroupError::new(&step, e))?;
@@ -233,7 +233,8 @@ impl LocalGroup {
                 LocalGroupError::new(
                     "choosing the member",
                     format!(
-                        "there is no member {number}, only 1 to {}",
+                        "there is no member {number}: {} has {} members",
+                        self.dir.display(),
                         self.servers.len()
                     ),
                 )
