@@ -226,7 +226,7 @@ step "a stop ends a server that has only just started" stopped_early
 
 abandoned() {
 	each wipe b c && at_last answers a 'SELECT state FROM pg_stat_get_replication_group()' no_quorum &&
-		sed -n '/^## The majority is lost/,/^```$/{/^ALTER/p}' "$top/docs/operations.md" |
+		sed -n '/^## The majority is lost/,/^```$/{/^ALTER/p}' "$top/docs/outage.md" |
 		on a psql -X -v ON_ERROR_STOP=1 -U postgres app && each boot b c && is_whole
 }
 step "after a lost majority, empty machines join the survivor's new group" logged abandoned

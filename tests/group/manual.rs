@@ -339,7 +339,7 @@ fn members_come_and_go_until_the_majority_is_lost() {
         .skip(1)
         .for_each(|server| server.kill().expect("kill"));
     await_state(&first, "no_quorum");
-    psql(&first, "app", &recipe("operations: The majority is lost"));
+    psql(&first, "app", &recipe("outage: The majority is lost"));
     assert_replicates(&first, &add(&mut group, "pgr: Add a member"));
 }
 

@@ -312,7 +312,7 @@ fn if_no_member_has_the_transaction_one_goes_on_without_it() {
     psql(
         &group.servers[0],
         "postgres",
-        &recipe("operations: No member has the transaction"),
+        &recipe("outage: No member has the transaction"),
     );
     let new = group.join(&mut |_| {}).expect("a new member");
     // The GIDs of the new group have nothing to do with the crashes.
