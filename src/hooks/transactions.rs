@@ -54,8 +54,7 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
                 worker::two_phase::hand_over();
             }
             if event == sys::XACT_EVENT_COMMIT {
-                // They are sent. Sessions must not wait while this process removes old files.
-                fresh::end_invalidations();
+                fresh::committed();
             }
             ending::transaction_ended();
             collations::transaction_ended();

@@ -96,6 +96,13 @@ pub fn on_end(xact: sys::XactCallback, subxact: sys::SubXactCallback) -> Result<
     guard::call0(|e| unsafe { sys::pgr_shim_on_xact(xact, subxact, e) })
 }
 
+/// Registers a callback for each phase in which resources are released. It stays as long as the
+/// process lives.
+pub fn on_release(callback: sys::ResourceReleaseCallback) -> Result<()> {
+    // SAFETY: registers a function pointer.
+    guard::call0(|e| unsafe { sys::pgr_shim_on_release(callback, e) })
+}
+
 /// Reports to the statistics system, but without `force` at most once a second. Returns whether
 /// anything is left to report. Must be called outside of transactions.
 pub fn report_statistics(force: bool) -> Result<bool> {

@@ -4,9 +4,9 @@
 use super::locks::ask;
 use super::state;
 use super::trips;
-use crate::pg::guard::Result;
+use crate::pg::guard::{Result, boundary_nofail};
 use crate::pg::guc::{self, Reads};
-use crate::pg::{backend, elog, shmem, sys};
+use crate::pg::{backend, elog, latch, shmem, sys, transaction};
 use crate::process::disks::is_stalled;
 use crate::process::membership::is_repairing;
 use crate::process::wait::{self, RequiredState, Topic, Wait};
@@ -14,6 +14,7 @@ use crate::process::{channel, left};
 use pgr_core::ids::Gid;
 use pgr_core::locks::request::Question;
 use std::cell::Cell;
+use std::ffi::c_void;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -80,14 +81,39 @@ pub fn warn_if_left() {
 }
 
 /// Called by a helper before it commits a GID that may invalidate caches. PostgreSQL sends the
-/// invalidation messages only after the commit is visible. This announcement lets a session that
-/// sees the commit wait for them in `await_invalidations`.
+/// invalidation messages, and releases the locks, only after the commit is visible. This
+/// announcement lets a session that sees the commit wait for both in `await_invalidations`.
 pub fn announce_invalidations(gid: Gid) -> Result<()> {
+    thread_local!(static IS_WATCHED: Cell<bool> = const { Cell::new(false) });
+    if !IS_WATCHED.get() {
+        transaction::on_release(Some(on_release))?;
+        IS_WATCHED.set(true);
+    }
     end_invalidations();
     await_invalidations()?;
     ANNOUNCED.set(gid.0);
     shmem::order().invalidating.store(gid.0, Ordering::SeqCst);
     Ok(())
+}
+
+/// Ends the announcement once the helper's locks are gone, which NOWAIT would meet. That is before
+/// the helper removes old files, for which sessions must not wait.
+extern "C" fn on_release(
+    phase: sys::ResourceReleasePhase,
+    is_commit: bool,
+    is_top_level: bool,
+    _arg: *mut c_void,
+) {
+    if is_commit && is_top_level && phase == sys::RESOURCE_RELEASE_AFTER_LOCKS {
+        boundary_nofail(end_invalidations);
+    }
+}
+
+/// Called when a commit is visible, and the transaction still has its locks.
+pub fn committed() {
+    if ANNOUNCED.get() != 0 {
+        latch::stop_point(c"replication-helper-unlocks");
+    }
 }
 
 /// Withdraws the announcement of `announce_invalidations`. Called by a helper when its transaction
@@ -105,7 +131,7 @@ pub fn end_invalidations() {
 }
 
 /// If a helper has just made a schema change visible, waits until it has sent the invalidation
-/// messages, too.
+/// messages and released its locks, too.
 pub fn await_invalidations() -> Result<()> {
     let are_told = || {
         let gid = shmem::order().invalidating.load(Ordering::SeqCst);

@@ -431,6 +431,7 @@ extern int	pgr_shim_unlock_relation(Oid relid, LOCKMODE mode, ErrorData **edata)
 extern int	pgr_shim_scan_rest(IndexScanDesc scan, ErrorData **edata);
 extern int	pgr_shim_xid(uint64 *out, ErrorData **edata);
 extern int	pgr_shim_on_xact(XactCallback xact, SubXactCallback subxact, ErrorData **edata);
+extern int	pgr_shim_on_release(ResourceReleaseCallback callback, ErrorData **edata);
 extern int	pgr_shim_become_owner(Relation rel, PgrUser *saved, ErrorData **edata);
 extern int	pgr_shim_become_self(const PgrUser *saved, ErrorData **edata);
 extern int	pgr_shim_lock_conflicts(const LOCKTAG *tag, LOCKMODE mode, VirtualTransactionId **out,

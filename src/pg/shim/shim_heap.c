@@ -791,6 +791,12 @@ pgr_shim_on_xact(XactCallback xact, SubXactCallback subxact, ErrorData **edata)
 	GUARD(on_xact(xact, subxact));
 }
 
+int
+pgr_shim_on_release(ResourceReleaseCallback callback, ErrorData **edata)
+{
+	GUARD(RegisterResourceReleaseCallback(callback, NULL));
+}
+
 /* ---------------- a table's owner ---------------- */
 
 void

@@ -1,8 +1,8 @@
 //! All waiting happens at the origin, before the order.
 
 use super::{
-    TABLE, Waiting, assert_bystanders_go_on, await_any, fails, number, on_each, run, session,
-    stop_at, three, watcher, whole,
+    TABLE, Waiting, assert_bystanders_go_on, await_any, fails, go_on, number, on_each, run,
+    session, stop_at, three, watcher, whole,
 };
 use crate::held::await_waiting;
 use support::{TIMEOUT, TestGroup};
@@ -439,6 +439,28 @@ fn nobody_waits_while_a_helper_removes_the_files_of_a_schema_change() {
             &mut watcher,
             &format!("SELECT injection_points_wakeup('{point}')"),
         );
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn nowait_does_not_meet_the_helper_of_a_schema_change_that_has_returned() {
+    let group = three("waits-helper-locks", "CREATE EXTENSION injection_points");
+    let point = "replication-helper-unlocks";
+    for (table, sql) in [
+        ("a", "DO 'BEGIN LOCK a IN ACCESS SHARE MODE NOWAIT; END'"),
+        ("b", "BEGIN; LOCK b NOWAIT; COMMIT"),
+    ] {
+        group.wait_in_step(TIMEOUT).expect("in step");
+        let mut client = group.client(3);
+        let create = format!("CREATE TABLE {table} (v int4)");
+        stop_at(&group, 3, point, || group.execute(1, &create));
+        let asker = std::thread::spawn(move || run(&mut client, sql));
+        let waits = "SELECT count(*) FROM pg_stat_activity
+            WHERE wait_event = 'ReplicationConsistency' AND query ~ 'NO[W]AIT'";
+        await_any(&mut watcher(&group, 3), waits);
+        go_on(&group, 3, point);
+        asker.join().expect("the lock is free");
     }
     group.assert_identical();
 }
