@@ -120,4 +120,11 @@ fn the_query_names_what_does_not_fit_and_nothing_else() {
         assert_eq!(Vec::from_iter(new).join("\n"), finding);
         known = all;
     }
+    let toast = "SELECT reltoastrelid FROM pg_class WHERE relname = 'parent'";
+    let index = run(&format!(
+        "WITH changed AS (UPDATE pg_index SET indisvalid = false WHERE indrelid = ({toast})
+            RETURNING indexrelid::regclass) TABLE changed"
+    ));
+    let finding = format!("finish first|{}|invalid index", index.trim());
+    assert!(run(&query).lines().any(|line| line == finding), "{finding}");
 }
