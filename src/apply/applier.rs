@@ -5,6 +5,7 @@
 use super::new_version::Columns;
 use super::schema::state::SchemaChange;
 use super::tables::Tables;
+use super::{current, visible};
 use crate::member::collations;
 use crate::pg::guard::Result;
 use crate::pg::heap::{Context, Snapshot};
@@ -49,16 +50,12 @@ pub struct Applier<'t> {
 }
 
 impl<'t> Applier<'t> {
-    /// Notes whether the changeset with this header and GID changes the schema.
-    pub(super) fn announce(&mut self, header: &Header, gid: Gid) -> Result<()> {
+    /// Notes whether the changeset with this header changes the schema.
+    pub(super) fn announce(&mut self, header: &Header) {
         self.schema.announced = header.flags & FLAG_SCHEMA != 0;
-        if self.schema.announced {
-            if header.flags & FLAG_DETACHED == 0 {
-                collations::schema_changes();
-            }
-            fresh::announce_invalidations(gid)?;
+        if self.schema.announced && header.flags & FLAG_DETACHED == 0 {
+            collations::schema_changes();
         }
-        Ok(())
     }
 
     /// To be called in a transaction that has just begun.
@@ -114,12 +111,19 @@ impl<'t> Applier<'t> {
 
     /// To be called after the last entry.
     pub fn finish(mut self) -> Result<()> {
+        let invalidates = self.schema.announced || !self.schema.truncated.is_empty();
         if self.schema.announced {
             self.finish_schema()?;
         }
         self.tables.rest()?;
         self.tables.count_changes();
-        self.tables.settle_files()
+        self.tables.settle_files()?;
+        let Some((first, _)) = current::positions().filter(|_| invalidates) else {
+            return Ok(());
+        };
+        // There is room for one announcement, so helpers make them in the order of their GIDs.
+        visible::wait_for(Gid(first.gid.0 - 1), || Ok(()))?;
+        fresh::announce_invalidations(first.gid)
     }
 
     /// Makes the snapshot show everything written so far, including changes by triggers.

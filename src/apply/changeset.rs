@@ -43,7 +43,7 @@ pub fn apply(
 ) -> Result<()> {
     // The commit record carries the GID, and only a transaction with an xid writes one.
     transaction::xid()?;
-    applier.announce(changeset.header(), gid)?;
+    applier.announce(changeset.header());
     let position = Some((changeset.header(), gid));
     if let Some(list) = changeset.fragments() {
         for (nth, counted) in (0..).zip(list.counted()) {

@@ -193,7 +193,7 @@ impl Helper {
         applier.resume()?;
         let _origin_session = changeset.replorigin().map(OriginSession::new).transpose()?;
         let position = (changeset.header(), request.gid);
-        applier.announce(changeset.header(), request.gid)?;
+        applier.announce(changeset.header());
         change_sequences(&mut applier, position)?;
         let position = Some(position);
         for (nth, counted) in (0..).zip(list.counted()).skip(applied.len()) {

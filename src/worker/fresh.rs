@@ -130,7 +130,7 @@ pub fn end_invalidations() {
     }
 }
 
-/// If a helper has just made a schema change visible, waits until it has sent the invalidation
+/// If a helper has just shown a schema change or TRUNCATE, waits until it has sent the invalidation
 /// messages and released its locks, too.
 pub fn await_invalidations() -> Result<()> {
     let are_told = || {

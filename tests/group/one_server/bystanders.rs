@@ -444,17 +444,20 @@ fn nobody_waits_while_a_helper_removes_the_files_of_a_schema_change() {
 }
 
 #[test]
-fn nowait_does_not_meet_the_helper_of_a_schema_change_that_has_returned() {
+fn nowait_does_not_meet_the_helper_of_a_statement_that_has_returned() {
     let group = three("waits-helper-locks", "CREATE EXTENSION injection_points");
     let point = "replication-helper-unlocks";
-    for (table, sql) in [
-        ("a", "DO 'BEGIN LOCK a IN ACCESS SHARE MODE NOWAIT; END'"),
-        ("b", "BEGIN; LOCK b NOWAIT; COMMIT"),
+    let weak = "DO 'BEGIN LOCK a IN ACCESS SHARE MODE NOWAIT; END'";
+    let strong = "BEGIN; LOCK a NOWAIT; COMMIT";
+    for (change, sql) in [
+        ("CREATE TABLE a (v int4)", weak),
+        ("ALTER TABLE a ADD w int4", strong),
+        ("TRUNCATE a", weak),
+        ("TRUNCATE a; INSERT INTO a VALUES (1)", strong),
     ] {
         group.wait_in_step(TIMEOUT).expect("in step");
         let mut client = group.client(3);
-        let create = format!("CREATE TABLE {table} (v int4)");
-        stop_at(&group, 3, point, || group.execute(1, &create));
+        stop_at(&group, 3, point, || group.execute(1, change));
         let asker = std::thread::spawn(move || run(&mut client, sql));
         let waits = "SELECT count(*) FROM pg_stat_activity
             WHERE wait_event = 'ReplicationConsistency' AND query ~ 'NO[W]AIT'";
