@@ -32,6 +32,8 @@ impl Target {
         sysbench
             .arg("oltp_write_only")
             .args(["--tables=4", "--table-size=50000", "--rand-type=uniform"])
+            // Galera would number the rows in steps of its size, and most updates would find none.
+            .arg("--auto_inc=off")
             .args(&self.arguments)
             .args(more)
             .arg(command)
