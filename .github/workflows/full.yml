@@ -5,6 +5,9 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
+env:
+  # A build fails if it can't get the current PostgreSQL, and takes no older one.
+  POSTGRES_VERSION: latest
 jobs:
   full:
     runs-on: ubuntu-latest

@@ -5,6 +5,9 @@ on:
   pull_request:
 permissions:
   contents: read
+env:
+  # A build fails if it can't get the current PostgreSQL, and takes no older one.
+  POSTGRES_VERSION: latest
 concurrency:
   group: gate-${{ github.ref }}
   cancel-in-progress: true

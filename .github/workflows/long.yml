@@ -5,6 +5,9 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
+env:
+  # A build fails if it can't get the current PostgreSQL, and takes no older one.
+  POSTGRES_VERSION: latest
 jobs:
   long:
     # It takes longer than the six hours that a hosted runner gives a job.
