@@ -83,6 +83,9 @@ pg-stock: setup ## unpatched PostgreSQL with the same flags, in build/stock
 install: pg ## copies it to DESTDIR and PREFIX (/usr/local/postgres-r)
 	scripts/package install
 
+# These take an older PostgreSQL only if POSTGRES_TARBALL names it.
+tar deb image: export POSTGRES_VERSION = latest
+
 tar: pg ## an archive that runs where it is unpacked, in build/dist
 	scripts/package tar
 

@@ -28,11 +28,19 @@ descendants() { # process
 # shellcheck source=../pg-patches/UPSTREAM
 . "$top/pg-patches/UPSTREAM"
 
-# Identifies the release and all that is added to its tree; a server links only a library with the same.
+# The patches in their order. Those for one release come first, because they may rely on its line numbers.
+patches_for() { # version
+	(cd "$top/pg-patches" && LC_ALL=C && printf '%s\n' "$1"/*.patch && cat series)
+}
+
+# The version of PostgreSQL in an installation.
+version_in() { "$1/bin/pg_config" --version | cut -d ' ' -f 2; } # prefix
+
+# Identifies the releases and all that is added to their trees; a server links only a library with the same.
 patchset() {
 	(
-		cd "$top/pg-patches" && cat UPSTREAM series && xargs cat <series
-		cd "$top" && LC_ALL=C && cat src/pg/include/replication/*.h src/pg/settings.dat scripts/generate-settings
+		cd "$top/pg-patches" && LC_ALL=C && cat UPSTREAM series ./*/*.patch && xargs cat <series
+		cd "$top" && cat src/pg/include/replication/*.h src/pg/settings.dat scripts/generate-settings
 	) | sha256sum | cut -c1-16
 }
 

@@ -98,7 +98,7 @@ fn describe(remote: &Remote, group: &str, database: u32) -> Result<Begun> {
         return Err(PgError::new("55000", message));
     }
     let damaged = |_| PgError::new("XX000", "a member has not said what it copies");
-    let features: u32 = features.parse().map_err(damaged)?;
+    let features: u8 = features.parse().map_err(damaged)?;
     if Release::of(features) < Release::V0_2 {
         let message = "members of an earlier release can't work with a database that another server has accepted";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
@@ -134,6 +134,8 @@ fn describe(remote: &Remote, group: &str, database: u32) -> Result<Begun> {
             database: Oid(database),
             gid: Gid(gid.parse().map_err(damaged)?),
             features,
+            // The coordinator learns that from the group log, before the database opens.
+            has_column_versions: false,
         },
         snapshot: snapshot.clone(),
         sequences: sequences.split(',').filter_map(sequence).collect(),

@@ -7,6 +7,7 @@ pub mod bounds;
 pub mod certifier;
 pub mod changeset;
 pub mod codec;
+pub mod column_version;
 pub mod coordinator;
 pub mod datadir;
 pub mod failover;

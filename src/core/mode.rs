@@ -33,11 +33,13 @@ pub enum Release {
     /// lack of room, comparisons of rows in pieces, refusals that the holder's member confirms,
     /// questions about late writers, and keys for more kinds of index entries.
     V0_6 = 26,
+    /// Added the minor releases of PostgreSQL, and the versions of columns.
+    V0_7 = 27,
 }
 
 impl Release {
     /// The release of this build.
-    pub const CURRENT: Release = Release::V0_6;
+    pub const CURRENT: Release = Release::V0_7;
 
     /// The number by which members announce and store it.
     #[must_use]
@@ -49,7 +51,14 @@ impl Release {
     #[must_use]
     pub fn of(level: impl Into<u32>) -> Release {
         let level = level.into();
-        let newest_first = [Self::V0_6, Self::V0_5, Self::V0_4, Self::V0_3, Self::V0_2];
+        let newest_first = [
+            Self::V0_7,
+            Self::V0_6,
+            Self::V0_5,
+            Self::V0_4,
+            Self::V0_3,
+            Self::V0_2,
+        ];
         let is_known = |release: &Release| u32::from(release.level()) <= level;
         newest_first
             .into_iter()

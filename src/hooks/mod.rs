@@ -6,6 +6,7 @@
 mod ahead;
 mod bgworker;
 mod capture;
+mod columns;
 mod commit;
 mod configuration;
 mod consistency;

@@ -73,7 +73,8 @@ fn startup() -> Result<()> {
     recovered(state.gid);
     shmem::group()
         .features
-        .store(state.features, Ordering::Relaxed);
+        .store(state.features.into(), Ordering::Relaxed);
+    shmem::group().set_column_versions(state.has_column_versions);
     shmem::group().begin_recovery(state.database.0);
     shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
     if guc::gcs().is_none() {
@@ -195,7 +196,8 @@ fn checkpoint() -> Result<()> {
             name: shmem::group().group_name.get(),
             database,
             gid,
-            features: shmem::group().features().into(),
+            features: shmem::group().features(),
+            has_column_versions: shmem::group().has_column_versions(),
         };
         state.write(Path::new(shmem::DATA_DIR))
     })

@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     shmem::group().group_id.store(group.0, Ordering::Relaxed);
     shmem::group().group_name.set(name);
+    shmem::group().set_column_versions(false);
     databases::begin_with(list);
     for turn in [&shmem::order().logged, &shmem::order().visible] {
         turn.start(gid);
@@ -54,7 +55,8 @@ pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()>
         begin_at(state.group, &state.name, state.gid, list);
         shmem::group()
             .features
-            .store(state.features, Ordering::Relaxed);
+            .store(state.features.into(), Ordering::Relaxed);
+        shmem::group().set_column_versions(state.has_column_versions);
         shmem::with_state_lock(|| {
             list.write(data_dir).map_err(failed)?;
             state.write(data_dir).map_err(failed)?;

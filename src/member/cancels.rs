@@ -8,14 +8,20 @@ use crate::process::{channel, pids, wait};
 use pgr_core::coordinator::cancel::TIMEOUT;
 use pgr_core::shmem::cancels::Request;
 use pgr_core::shmem::imsg::wake;
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 const RECHECK_INTERVAL: Duration = Duration::from_micros(200);
 
+thread_local! {
+    /// Set while [`serve`] runs, which passes through PostgreSQL's call of [`forward`].
+    static SERVES: Cell<bool> = const { Cell::new(false) };
+}
+
 /// Called by the process that has read a cancel request. Returns true if nothing is left to do.
 #[must_use]
 pub fn forward(pid: i32, key: Vec<u8>) -> bool {
-    if shmem::try_shared().is_none() {
+    if SERVES.get() || shmem::try_shared().is_none() {
         return false;
     }
     // The key tells sessions apart, also if their member has got another number since.
@@ -45,9 +51,13 @@ pub fn forward(pid: i32, key: Vec<u8>) -> bool {
 
 /// Cancels the query, if its session is here.
 pub(super) fn serve(request: &Request) {
-    if group_locks::has_process(request.pid)
-        && let Err(error) = group_locks::cancel(request.pid, &request.key)
-    {
+    if !group_locks::has_process(request.pid) {
+        return;
+    }
+    SERVES.set(true);
+    let served = group_locks::cancel(request.pid, &request.key);
+    SERVES.set(false);
+    if let Err(error) = served {
         elog::log(sys::LOG, &format!("could not cancel a query: {error}"));
     }
 }

@@ -18,13 +18,14 @@ use super::site::{self, all_seeds, check_seeds, configured, network, site_of};
 use super::stocks;
 use super::{backup, health, helpers, no_data, prepared, rejoin, resync, subscription};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{decoding, elog, guc, latch, shmem, sys};
+use crate::pg::{decoding, elog, guc, latch, shmem, sys, version};
 use crate::process::announce::announce;
 use crate::process::databases;
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{Topic, Wait};
 use newcomer::Newcomer;
-use pgr_core::coordinator::{RecoveryAction, WorkerTicket};
+use pgr_core::column_version::Counter;
+use pgr_core::coordinator::{Birth, RecoveryAction, WorkerTicket, check_minor};
 use pgr_core::datadir::group_file::{self, DIR, State};
 use pgr_core::datadir::{crashes, diverged, resync_files};
 use pgr_core::gcs::egcs::members::TOO_OLD;
@@ -152,9 +153,18 @@ fn form(session: SlotNo) -> Result<()> {
             // Removes remains of an earlier attempt that has not written the state file.
             start::forget(&site.dir).map_err(|e| e.to_string())?;
             forget_failures().map_err(|e| e.to_string())?;
-            start::bootstrap(&site, group, guc::begins_with_locks()).map_err(|e| e.to_string())?;
-            let features = Release::CURRENT.level().into();
-            shmem::group().features.store(features, Ordering::Relaxed);
+            // The session has flushed all WAL, so no version of a column is higher.
+            let has_column_versions = check_minor(site.minor).is_ok();
+            let birth = Birth {
+                has_locks: guc::begins_with_locks(),
+                column_versions: has_column_versions.then(|| Counter(decoding::flushed())),
+            };
+            start::bootstrap(&site, group, birth).map_err(|e| e.to_string())?;
+            let features = Release::CURRENT.level();
+            shmem::group()
+                .features
+                .store(features.into(), Ordering::Relaxed);
+            shmem::group().set_column_versions(has_column_versions);
             // This file makes the server a member, so it is written last.
             let state = State {
                 group,
@@ -162,6 +172,7 @@ fn form(session: SlotNo) -> Result<()> {
                 database,
                 gid: Gid::ZERO,
                 features,
+                has_column_versions,
             };
             shmem::with_state_lock(|| state.write(Path::new(shmem::DATA_DIR)))
                 .map_err(|e| format!("could not write file \"{}\": {e}", group_file::NAME))
@@ -386,6 +397,9 @@ fn begin_and_run(
 ) -> std::result::Result<LoopExit, String> {
     if let Some(reason) = diverged::read(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())? {
         return Err(reason);
+    }
+    if shmem::group().has_column_versions() {
+        check_minor(version::MINOR)?;
     }
     let group = shmem::group().id();
     let Some(()) = fetch_secret(group)? else {

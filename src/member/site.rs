@@ -1,7 +1,7 @@
 //! What the settings say of this server and its group.
 
 use super::{collations, no_data, trust};
-use crate::pg::{guard, guc, shmem, sys};
+use crate::pg::{guard, guc, shmem, sys, version};
 use pgr_core::coordinator::message::Capabilities;
 use pgr_core::coordinator::{GroupParameters, compatibility};
 use pgr_core::datadir::group_file::DIR;
@@ -117,6 +117,7 @@ pub(super) fn site_of(options: &Options, trust: Trust) -> std::result::Result<Si
         backend: Choice::from_env(),
         capabilities: capabilities(),
         features: shmem::group().features(),
+        minor: version::MINOR,
         role,
         parameters: GroupParameters::default(),
     })

@@ -3,6 +3,9 @@
 use super::patchset::PATCHSET;
 use super::sys;
 
+/// The minor release of the server.
+pub const MINOR: u8 = (sys::PG_VERSION_NUM % 100) as u8;
+
 /// The release of the library, the patch series that it was built for, and the release of the
 /// server.
 #[must_use]

@@ -31,7 +31,7 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, local, names, query, shmem, sys};
 use crate::process::{databases, left, membership};
 use crate::worker::locks::locker::{LOCKER, run};
-use crate::worker::{consistency, fairness, group_xid, reservation};
+use crate::worker::{column_versions, consistency, fairness, group_xid, reservation};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
 use nodes::{has_option, node, nodes};
@@ -171,6 +171,7 @@ fn utility(
     if !membership::enabled() || context == sys::PROCESS_UTILITY_SUBCOMMAND {
         return Ok(Some(After::Nothing));
     }
+    column_versions::statement_begins();
     if remote_leftovers::run(statement, top_level)? {
         return Ok(None);
     }

@@ -4,6 +4,7 @@ pub mod abort_request;
 pub mod ahead;
 pub mod barrier;
 pub mod brief;
+pub mod column_versions;
 pub mod commit;
 pub mod consistency;
 pub mod ctids;

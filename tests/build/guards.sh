@@ -31,7 +31,7 @@ plant() { session -c "$(guard "$1")" -c "$(guard alive)" -c "SELECT 'the session
 survived() { said '^0$' && said '^the session goes on$'; }
 
 session -c "SELECT postgres_r_version()"
-check "the version names release, patch set and server" said "^Postgres-R [0-9.]+, patch set $(patchset), PostgreSQL $UPSTREAM_VERSION\$"
+check "the version names release, patch set and server" said "^Postgres-R [0-9.]+, patch set $(patchset), PostgreSQL $(version_in "$build/check")\$"
 
 plant panic
 check "a panic is an ERROR in the client" said 'ERROR:  XX000: postgres_r panicked: planted panic'

@@ -44,5 +44,11 @@ for file in include/replication/postgres_r.h settings.dat; do
 done
 check "a round trip of it changes nothing" logged "$scripts/patches" check
 
+newest=$(echo "$series/$UPSTREAM_VERSION"/*.patch)
+cp "$newest" "$work/kept"
+echo " context" >>"$newest"
+check "context in a patch for the newest release alone is found" refused "may only add lines" "$scripts/patches" check
+mv "$work/kept" "$newest"
+
 echo "trailing" >>"$series/$(tail -n 1 "$series/series")"
 check "a patch that was changed by hand is found" refused "round trip changes" "$scripts/patches" check

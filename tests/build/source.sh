@@ -4,15 +4,19 @@
 export XDG_CACHE_HOME=$work/cache
 cache=$XDG_CACHE_HOME/postgres-r
 name=postgresql-$UPSTREAM_VERSION.tar.bz2
+older=postgresql-$FALLBACK_VERSION.tar.bz2
 checkout "$work/checkout"
 into=$work/tree
 
 # A small tarball stands for PostgreSQL's, so that each way can be tested without a network.
 mkdir "$work/pristine"
-echo content >"$work/pristine/COPYRIGHT"
-tar -cjf "$work/$name" -C "$work" pristine
-right=$(sha256sum <"$work/$name" | cut -d ' ' -f 1)
-sed -i "s/^UPSTREAM_SHA256=.*/UPSTREAM_SHA256=$right/" "$work/checkout/pg-patches/UPSTREAM"
+stand_in() { # UPSTREAM or FALLBACK, file, content
+	echo "$3" >"$work/pristine/COPYRIGHT"
+	tar -cjf "$work/$2" -C "$work" pristine
+	sed -i "s/^$1_SHA256=.*/$1_SHA256=$(sha256sum <"$work/$2" | cut -d ' ' -f 1)/" "$work/checkout/pg-patches/UPSTREAM"
+}
+stand_in UPSTREAM "$name" content
+stand_in FALLBACK "$older" older
 echo wrong >"$work/wrong"
 
 # Commands that stand for the network's: they say that they were called, and give $ANSWER.
@@ -21,7 +25,7 @@ cat >"$work/bin/curl" <<'X'
 #!/bin/sh
 echo "curl was called"
 while [ "$1" != -o ]; do shift; done
-[ -n "$ANSWER" ] && cp "$ANSWER" "$2"
+case $3 in *"$VERSION"*) [ -n "$ANSWER" ] && cp "$ANSWER" "$2" ;; *) false ;; esac
 X
 cat >"$work/bin/apt-get" <<'X'
 #!/bin/sh
@@ -37,10 +41,11 @@ X
 chmod +x "$work"/bin/*
 fetch() { # VARIABLE=value…
 	rm -rf "$into"
-	env PATH="$work/bin:$PATH" POSTGRES_TARBALL= ANSWER= DEBIAN= VERSION="$UPSTREAM_VERSION" "$@" \
+	env PATH="$work/bin:$PATH" POSTGRES_VERSION= POSTGRES_TARBALL= ANSWER= DEBIAN= VERSION="$UPSTREAM_VERSION" "$@" \
 		"$work/checkout/scripts/fetch-pg" "$into" >"$work/log" 2>&1
 }
 fetched() { fetch "$@" && [ "$(cat "$into/COPYRIGHT")" = content ]; }
+falls_back() { fetch "$@" && [ "$(cat "$into/COPYRIGHT")" = older ]; }
 fails() { # expression, VARIABLE=value…
 	local expression=$1
 	shift
@@ -66,3 +71,34 @@ rm "$cache/$name"
 check "a wrong source of Debian's is an error" fails SHA-256 DEBIAN="$work/wrong"
 check "no source at all names POSTGRES_TARBALL" fails "set POSTGRES_TARBALL"
 check "nothing half done stays in the cache" test -z "$(ls -A "$cache")"
+
+check "the older tarball is taken if it is named" falls_back POSTGRES_TARBALL="$work/$older" POSTGRES_VERSION=latest
+check "the older release is taken if only it can be had" falls_back VERSION="$FALLBACK_VERSION" ANSWER="$work/$older"
+check "the next build takes it again" falls_back
+check "and asks nobody" without curl
+check "POSTGRES_VERSION=latest refuses it" fails "no source of $name" POSTGRES_VERSION=latest
+touch -d '2 hours ago' "$cache"/*.missed
+check "later the newer one is looked for again" fetched ANSWER="$work/$name"
+
+# Its patches don't apply to the small tarball, so the build ends after it has said what it takes.
+in_checkout() { # VARIABLE=value… command…
+	env -C "$work/checkout" PATH="$work/bin:$PATH" POSTGRES_VERSION= POSTGRES_TARBALL= ANSWER= DEBIAN= VERSION=none "$@" </dev/null
+}
+rm "$cache/$name"
+check "a build says what the older release lacks" \
+	refused "takes PostgreSQL $FALLBACK_VERSION in place of $UPSTREAM_VERSION, and so lacks .*CVEs" in_checkout scripts/build-pg pgsql headers
+cp "$top/Makefile" "$top/Cargo.toml" "$work/checkout"
+for target in tar deb image; do
+	check "make $target does not build it" refused "no source of $name" in_checkout make -o setup "$target"
+done
+
+built=$work/checkout/build
+mkdir -p "$built"/{pgsql/{bin,lib,share},src} "$work/checkout/docs"
+printf '#!/bin/sh\necho PostgreSQL %s\n' "$FALLBACK_VERSION" >"$built/pgsql/bin/pg_config"
+chmod +x "$built/pgsql/bin/pg_config"
+touch "$built/src/COPYRIGHT" "$work/checkout"/{LICENSE,docs/page.{md,svg}}
+for what in tar deb; do
+	check "no $what is made of an earlier build of it" refused "has PostgreSQL $FALLBACK_VERSION, which lacks" in_checkout scripts/package "$what"
+done
+check "unless its tarball is named" logged in_checkout POSTGRES_TARBALL="$work/$older" scripts/package tar
+check "and the archive has its version" logged compgen -G "$built/dist/postgres-r-$FALLBACK_VERSION+*"

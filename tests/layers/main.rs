@@ -14,6 +14,7 @@ const LAYERS: &[&str] = &[
     "mode",
     "group_state",
     "sequence",
+    "column_version",
     "writeset",
     "row",
     "changeset",

@@ -86,7 +86,7 @@ impl MemoryGroup {
             longest_turn: Duration::ZERO,
         };
         let site = group.site();
-        bootstrap(&site, GROUP, false).unwrap();
+        bootstrap(&site, GROUP, pgr_core::coordinator::Birth::default()).unwrap();
         group.come_to_life(site, Vec::new());
         group.until("a group of one is open", |c| {
             c.state(0) == GroupState::Online
@@ -120,6 +120,7 @@ impl MemoryGroup {
                 changeset_kb: 0,
             },
             features: u8::MAX,
+            minor: 0,
             role: Default::default(),
             collations: [true; 2],
             parameters: self.parameters,

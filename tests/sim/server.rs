@@ -195,6 +195,7 @@ impl Server {
                 changeset_kb: 0,
             },
             features: known.level(),
+            minor: 0,
             parameters: ctx.scenario.parameters,
         });
         if is_beyond_data {

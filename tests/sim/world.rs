@@ -11,7 +11,7 @@ use crate::server::Server;
 use crate::tunnel::Tunnel;
 use crate::weather::Roles;
 use bytes::Bytes;
-use pgr_core::coordinator::{Event, Outcome, Replicated, birth_with_locks};
+use pgr_core::coordinator::{Birth, Event, Outcome, Replicated};
 use pgr_core::gcs::egcs::log::{Checkpoint, Member};
 use pgr_core::gcs::egcs::members::JoinReply;
 use pgr_core::gcs::egcs::recover;
@@ -369,7 +369,11 @@ impl World {
         else {
             return Bytes::new();
         };
-        let state = Replicated::decode(&birth_with_locks(parameters), parameters);
+        let birth = Birth {
+            has_locks: true,
+            ..Birth::default()
+        };
+        let state = Replicated::decode(&birth.checkpoint(parameters), parameters);
         let mut state = state.expect("a checkpoint");
         state.directory.edition = habits.edition;
         state.encode().into()

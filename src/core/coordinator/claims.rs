@@ -3,9 +3,9 @@
 //! Some keys stand for more than a transaction has used: for a whole relation, or for all equal
 //! rows. They meet transactions with which there is no real conflict. Certification overlooks
 //! these only if *all* transactions in the key's window had the group's locks up to their GIDs. The
-//! total order tells that, in [`Directory::uncovered`]. `certifier/README.md` lists the cases.
+//! total order tells that, in `Directory::uncovered`. `certifier/README.md` lists the cases.
 
-use super::event::{Effect, GroupParameters, Outcome};
+use super::event::{Effect, Outcome};
 use super::in_flight::WorkerTicket;
 use super::replicated::Replicated;
 use super::step::Coordinator;
@@ -17,19 +17,11 @@ use crate::changeset::header::{
 };
 use crate::changeset::{Key, LockMode};
 use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId};
-use crate::locks::directory::{Claim, Directory};
+use crate::locks::directory::Claim;
 use crate::writeset::database::scoped_hash;
 use crate::writeset::footprint::{Access, Footprint, is_read, reshaped};
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::{KEY_NEW, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
-
-/// The first checkpoint of a group that locks across members from its beginning.
-#[must_use]
-pub fn birth_with_locks(parameters: &GroupParameters) -> Vec<u8> {
-    let mut state = Replicated::genesis(parameters);
-    state.directory = Directory::switched_on();
-    state.encode()
-}
 
 /// Whether the group's locks stand for the keys of a changeset in the tables of users.
 fn covers_tables(header: &Header, claim: Option<Claim>) -> bool {

@@ -55,6 +55,7 @@ impl Coordinator {
                 }
                 self.view = view.clone();
                 out.push(Effect::SetView(view));
+                self.follow_column_versions(out);
             }
             gcs::Event::Primary(primary) => {
                 self.availability.primary(primary);
@@ -206,6 +207,15 @@ impl Coordinator {
                 self.replicated.report(id.member, report);
                 self.replicated.adopt_rules();
                 self.follow_roster(out);
+            }
+            Ok(Message::Minor(report, minor)) => {
+                self.replicated.report(id.member, report);
+                self.replicated.set_minor(id.member, minor);
+                self.follow_column_versions(out);
+            }
+            Ok(Message::ColumnVersions(report, highest)) => {
+                self.replicated.report(id.member, report);
+                self.give_column_versions(highest, own.and_then(|own| own.ahead()), out);
             }
             Ok(Message::Answer(report, question, objection)) => {
                 self.replicated.report(id.member, report);
@@ -534,6 +544,7 @@ impl Coordinator {
         self.waiting.restored(self.in_flight.last_sent());
         self.reserving.restored();
         self.last_index = 0;
+        self.follow_column_versions(out);
     }
 
     fn caught_up(&mut self, out: &mut Vec<Effect>) {

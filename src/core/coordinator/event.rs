@@ -41,6 +41,8 @@ pub struct Config {
     /// The level of the newest release that all members have run at some time. A server that joins
     /// later must not run an older one.
     pub features: u8,
+    /// The minor release of this server's PostgreSQL.
+    pub minor: u8,
     /// Parameters of the group and of this member.
     pub parameters: GroupParameters,
 }
@@ -163,6 +165,16 @@ pub enum Event {
         worker: u32,
         /// Number of the wait; no multicast has the same.
         ticket: u64,
+    },
+    /// A session asks for versions of columns. The answer is [`Outcome::ColumnVersions`] or
+    /// [`Outcome::NotPrimary`].
+    ColumnVersions {
+        /// Process slot of the session.
+        worker: u32,
+        /// Number of the wait; no multicast has the same.
+        ticket: u64,
+        /// They must be higher than this one.
+        highest: u64,
     },
     /// A writer waits until its commit is visible on all members. The answer is
     /// [`Outcome::BarrierReached`], or [`Outcome::NotPrimary`] if this member fails or leaves.
@@ -389,6 +401,8 @@ pub enum Effect {
     /// The group has dropped these fragments of this member, because a member had no room for them.
     /// This comes before any answer that says so.
     DroppedForRoom(FragmentsOf),
+    /// Columns get versions from here on.
+    HasColumnVersions,
     /// The directory of locks has changed, after this GID.
     Directory(Box<Directory>, Gid),
     /// A changeset has passed in a group that locks across members.
@@ -562,6 +576,11 @@ pub enum Outcome {
         /// Highest GID that any acknowledged transaction can have, or the GID that all members
         /// show, or the GID of the changeset.
         gid: Gid,
+    },
+    /// The session has got a range of versions for columns.
+    ColumnVersions {
+        /// The first of them.
+        first: u64,
     },
     /// The message was sent, but this member failed or left and will not learn the verdict (PR003).
     Unknown,

@@ -32,6 +32,8 @@ pub enum Auxiliary {
     Fragment(WorkerTicket),
     /// No changeset follows the fragments of this transaction.
     Drop(WorkerTicket),
+    /// This session's request for versions of columns.
+    ColumnVersions(WorkerTicket),
     /// A message of a hot swap, or of the lock manager.
     Control,
 }
@@ -39,7 +41,7 @@ pub enum Auxiliary {
 /// The worker that must learn that a message was not sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Asker {
-    /// The worker that multicast a changeset.
+    /// The worker that multicast a changeset, or asks for versions of columns.
     Changeset(WorkerTicket),
     /// The worker that sent a fragment.
     Fragment(WorkerTicket),
@@ -83,6 +85,7 @@ impl Own {
     fn asker(&self) -> Option<Asker> {
         match self.ahead {
             Some(Auxiliary::Fragment(ticket)) => Some(Asker::Fragment(ticket)),
+            Some(Auxiliary::ColumnVersions(ticket)) => Some(Asker::Changeset(ticket)),
             _ => self.ticket().map(Asker::Changeset),
         }
     }

@@ -30,6 +30,8 @@
 //! | no room | position of a transaction's first fragment u64 |
 //! | answer | position of a late changeset u64; 0 u8, or 1 u8 and the OID of a relation u32 |
 //! | late changeset, again | a [`Claim`], the position at which it has come first u64, then the changeset |
+//! | minor release | that of the sender's PostgreSQL u8 |
+//! | versions of columns | the highest one that a relation has u64 |
 
 use super::stamp::Stamp;
 use crate::changeset;
@@ -67,9 +69,12 @@ const KIND_RULES: u8 = 14;
 const KIND_NO_ROOM: u8 = 15;
 const KIND_ANSWER: u8 = 16;
 const KIND_AGAIN: u8 = 17;
+const KIND_MINOR: u8 = 18;
+const KIND_COLUMN_VERSIONS: u8 = 19;
 /// Earlier releases skip a kind that they don't know, but stop at a version that they don't know.
-/// Skipping [`Message::Rules`] would give them other verdicts, so it has this one.
+/// So the kinds that no member may skip have this one.
 const VERSION_OF_RULES: u8 = VERSION | 0x80;
+const UNSKIPPABLE: [u8; 3] = [KIND_RULES, KIND_MINOR, KIND_COLUMN_VERSIONS];
 
 const RESERVE_BYTES: usize = ENVELOPE_BYTES + 4 * RESERVED_RELATIONS_MAX;
 const RELEASE_BYTES: usize = ENVELOPE_BYTES + 16;
@@ -190,6 +195,10 @@ pub enum Message {
     /// The sender's answer to a question about a late writer: the relation by which that fails, if
     /// it does.
     Answer(Report, u64, Option<u32>),
+    /// The sender runs this minor release of PostgreSQL.
+    Minor(Report, u8),
+    /// A session of the sender asks for versions of columns above this one.
+    ColumnVersions(Report, u64),
 }
 
 /// Reason why a message can't be decoded. It is the same on every member, so all of them skip the
@@ -388,8 +397,19 @@ pub fn unpin(sender: impl Into<Sender>, gid: Gid) -> Bytes {
 pub fn rules(sender: impl Into<Sender>) -> Bytes {
     let mut out = vec![0; ENVELOPE_BYTES];
     envelope(&mut out, KIND_RULES, sender);
-    out[1] = VERSION_OF_RULES;
     Bytes::from(out)
+}
+
+/// Encodes [`Message::Minor`].
+#[must_use]
+pub fn minor(sender: impl Into<Sender>, minor: u8) -> Bytes {
+    enveloped(KIND_MINOR, sender, minor.encoded().into()).joined()
+}
+
+/// Encodes [`Message::ColumnVersions`].
+#[must_use]
+pub fn column_versions(sender: impl Into<Sender>, highest: u64) -> Bytes {
+    enveloped(KIND_COLUMN_VERSIONS, sender, highest.encoded().into()).joined()
 }
 
 /// Encodes [`Message::NoRoom`].
@@ -416,7 +436,7 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
     if payload.len() < ENVELOPE_BYTES {
         return Err(MessageError::Length(payload.len()));
     }
-    if payload[1] != VERSION && payload[..2] != [KIND_RULES, VERSION_OF_RULES] {
+    if payload[1] != VERSION && payload[1] != version_of(payload[0]) {
         return Err(MessageError::Version(payload[1]));
     }
     let report = Report {
@@ -434,6 +454,12 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
         }
         KIND_ANSWER => Codec::decoded(&payload[ENVELOPE_BYTES..])
             .map(|(question, objection)| Message::Answer(report, question, objection))
+            .ok_or(MessageError::Length(payload.len())),
+        KIND_MINOR => Codec::decoded(&payload[ENVELOPE_BYTES..])
+            .map(|minor| Message::Minor(report, minor))
+            .ok_or(MessageError::Length(payload.len())),
+        KIND_COLUMN_VERSIONS => Codec::decoded(&payload[ENVELOPE_BYTES..])
+            .map(|highest| Message::ColumnVersions(report, highest))
             .ok_or(MessageError::Length(payload.len())),
         KIND_STAMPED => (stamped(payload).filter(|_| claim(payload).is_some()))
             .map(|(_, at)| Message::Changeset(report, payload.slice(at..)))
@@ -532,6 +558,13 @@ pub fn role(payload: &[u8]) -> Role {
     }
 }
 
+fn version_of(kind: u8) -> u8 {
+    match UNSKIPPABLE.contains(&kind) {
+        true => VERSION_OF_RULES,
+        false => VERSION,
+    }
+}
+
 fn envelope(out: &mut [u8], kind: u8, sender: impl Into<Sender>) {
     let Sender {
         report,
@@ -540,7 +573,7 @@ fn envelope(out: &mut [u8], kind: u8, sender: impl Into<Sender>) {
     } = sender.into();
     out.fill(0);
     out[0] = kind;
-    out[1] = VERSION;
+    out[1] = version_of(kind);
     out[2] = capabilities.features;
     out[3] = role as u8;
     out[4..8].copy_from_slice(&capabilities.changeset_kb.to_le_bytes());
@@ -634,6 +667,20 @@ mod tests {
         assert_eq!(bytes[..2], [15, 4]);
         assert_eq!(bytes[ENVELOPE_BYTES..], [2, 1, 0, 0, 0, 0, 0, 0]);
         assert_eq!(parse(&bytes), Ok(Message::NoRoom(REPORT, 0x0102)));
+    }
+
+    #[test]
+    fn golden_bytes_of_a_minor_release_and_of_a_request_for_versions() {
+        let bytes = minor(REPORT, 7);
+        assert_eq!(
+            (&bytes[..2], &bytes[ENVELOPE_BYTES..]),
+            (&[18, 132][..], &[7][..])
+        );
+        assert_eq!(parse(&bytes), Ok(Message::Minor(REPORT, 7)));
+        let bytes = column_versions(REPORT, 0x0102);
+        assert_eq!(bytes[..2], [19, 132]);
+        assert_eq!(bytes[ENVELOPE_BYTES..], [2, 1, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(parse(&bytes), Ok(Message::ColumnVersions(REPORT, 0x0102)));
     }
 
     #[test]
@@ -746,10 +793,10 @@ mod tests {
             parse(&Bytes::from(bytes.clone())),
             Err(MessageError::Length(STATUS_BYTES + 1))
         );
-        bytes[0] = 18;
+        bytes[0] = 20;
         assert_eq!(
             parse(&Bytes::from(bytes.clone())),
-            Err(MessageError::Kind(18))
+            Err(MessageError::Kind(20))
         );
         bytes[1] = 2;
         assert_eq!(parse(&Bytes::from(bytes)), Err(MessageError::Version(2)));

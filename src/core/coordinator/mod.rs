@@ -16,6 +16,7 @@ mod fragment_window;
 mod gid_map;
 mod in_flight;
 pub mod message;
+mod minor;
 mod multicast;
 mod open_transactions;
 mod passive;
@@ -35,14 +36,14 @@ pub mod transfer;
 pub mod vitals;
 mod waiting;
 
-pub use claims::birth_with_locks;
 pub use event::{
     Config, Contention, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats, Notice,
     Outcome, PassiveStats, RecoveryAction, Stats,
 };
 pub use in_flight::WorkerTicket;
+pub use minor::check_minor;
 pub use open_transactions::{Bounds, OpenStats};
-pub use replicated::Replicated;
+pub use replicated::{Birth, Replicated};
 pub use step::Coordinator;
 
 #[cfg(test)]

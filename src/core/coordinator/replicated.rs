@@ -13,6 +13,7 @@ use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
 use crate::changeset::header::{FLAG_RISING_TIME, Header};
 use crate::codec::Codec;
+use crate::column_version::{Counter, FIRST_MINOR};
 use crate::gcs::{Delivery, View};
 use crate::ids::{Gid, Incarnation, MemberId, MessageId};
 use crate::locks::directory::Directory;
@@ -36,6 +37,8 @@ const WITH_RULES: u32 = 0x800;
 const WITH_QUESTIONS: u32 = 0x1000;
 /// Added once a table has got other keys. These changes follow the questions.
 const WITH_RESHAPES: u32 = 0x2000;
+/// Added once columns get versions. The last one follows these changes.
+const WITH_COLUMN_VERSIONS: u32 = 0x4000;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -68,6 +71,8 @@ pub struct Replicated {
     pub questions: Questions,
     /// When tables have got other keys.
     pub reshapes: Reshapes,
+    /// Set once all members have had a minor release with versions of columns.
+    pub column_versions: Option<Counter>,
     /// Time of the last commit with [`FLAG_RISING_TIME`]; 0 if there is none.
     last_time: i64,
     /// The last commit for which others have waited in the tables of users, but not in catalogs.
@@ -83,6 +88,30 @@ pub struct MemberEntry {
     pub role: Role,
     /// The member's last report.
     pub report: Report,
+    /// The minor release of PostgreSQL that it has last announced; 0 if none.
+    pub minor: u8,
+}
+
+/// What a group has from its beginning.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Birth {
+    /// Whether it locks across members.
+    pub has_locks: bool,
+    /// The position in its founder's WAL, if that server gives versions to columns.
+    pub column_versions: Option<Counter>,
+}
+
+impl Birth {
+    /// The first checkpoint of the group.
+    #[must_use]
+    pub fn checkpoint(self, parameters: &GroupParameters) -> Vec<u8> {
+        let mut state = Replicated::genesis(parameters);
+        if self.has_locks {
+            state.directory = Directory::switched_on();
+        }
+        state.column_versions = self.column_versions;
+        state.encode()
+    }
 }
 
 impl Replicated {
@@ -107,6 +136,7 @@ impl Replicated {
             pins: Pins::default(),
             questions: Questions::default(),
             reshapes: Reshapes::default(),
+            column_versions: None,
             last_time: 0,
             catalogs_uncovered: Gid::ZERO,
         }
@@ -306,9 +336,25 @@ impl Replicated {
                         horizon: floor,
                         ..Report::default()
                     },
+                    minor: 0,
                 }
             });
             entry.voter = member.voter;
+        }
+        self.begin_column_versions();
+    }
+
+    /// Handles a delivered minor release.
+    pub fn set_minor(&mut self, member: MemberId, minor: u8) {
+        if let Some(entry) = self.members.get_mut(&member) {
+            entry.minor = minor;
+        }
+        self.begin_column_versions();
+    }
+
+    fn begin_column_versions(&mut self) {
+        if self.members.values().map(|m| m.minor).min() >= Some(FIRST_MINOR) {
+            self.column_versions.get_or_insert(Counter(0));
         }
     }
 
@@ -407,7 +453,8 @@ impl Replicated {
             | flag(has_catalogs, WITH_CATALOGS)
             | flag(self.has_rules, WITH_RULES)
             | flag(!self.questions.is_unused(), WITH_QUESTIONS)
-            | flag(!self.reshapes.is_unused(), WITH_RESHAPES);
+            | flag(!self.reshapes.is_unused(), WITH_RESHAPES)
+            | flag(self.column_versions.is_some(), WITH_COLUMN_VERSIONS);
         (version | parts).put(&mut out);
         if has_pins {
             self.pins.put(&mut out);
@@ -428,6 +475,9 @@ impl Replicated {
         if !self.reshapes.is_unused() {
             self.reshapes.put(&mut out);
         }
+        if let Some(Counter(last)) = self.column_versions {
+            last.put(&mut out);
+        }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
         }
@@ -437,10 +487,8 @@ impl Replicated {
         out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
         for (id, m) in &self.members {
             let report = [m.report.horizon.0, m.report.committed.0, m.report.flushed.0];
-            for word in [u64::from(id.0), u64::from(m.voter) | (m.role as u64) << 8]
-                .into_iter()
-                .chain(report)
-            {
+            let facts = u64::from(m.voter) | (m.role as u64) << 8 | u64::from(m.minor) << 16;
+            for word in [u64::from(id.0), facts].into_iter().chain(report) {
                 out.extend_from_slice(&word.to_le_bytes());
             }
         }
@@ -500,8 +548,17 @@ impl Replicated {
             Some(_) => Reshapes::get(from).ok_or_else(damaged)?,
             None => Reshapes::default(),
         };
-        let parts =
-            WITH_PINS | WITH_TIME | WITH_CATALOGS | WITH_RULES | WITH_QUESTIONS | WITH_RESHAPES;
+        let column_versions = match version.filter(|version| version & WITH_COLUMN_VERSIONS != 0) {
+            Some(_) => Some(Counter(u64::get(from).ok_or_else(damaged)?)),
+            None => None,
+        };
+        let parts = WITH_PINS
+            | WITH_TIME
+            | WITH_CATALOGS
+            | WITH_RULES
+            | WITH_QUESTIONS
+            | WITH_RESHAPES
+            | WITH_COLUMN_VERSIONS;
         match version.map(|version| version & !parts) {
             Some(VERSION) => {}
             Some(BETWEEN) => {
@@ -528,6 +585,7 @@ impl Replicated {
             pins,
             questions,
             reshapes,
+            column_versions,
             last_time,
             catalogs_uncovered,
             ..replicated
@@ -547,7 +605,7 @@ impl Replicated {
         let mut members = BTreeMap::new();
         for _ in 0..u32::get(from)? {
             let id = MemberId(u16::try_from(u64::get(from)?).ok()?);
-            let [voter, role, ..] = u64::get(from)?.to_le_bytes();
+            let [voter, role, minor, ..] = u64::get(from)?.to_le_bytes();
             let (voter, role) = (voter != 0, Role::from(role));
             let report = Report {
                 horizon: Gid(u64::get(from)?),
@@ -560,6 +618,7 @@ impl Replicated {
                     voter,
                     role,
                     report,
+                    minor,
                 },
             );
         }
@@ -592,6 +651,7 @@ impl Replicated {
                     pins: Pins::default(),
                     questions: Questions::default(),
                     reshapes: Reshapes::default(),
+                    column_versions: None,
                     last_time: 0,
                     catalogs_uncovered: Gid::ZERO,
                 })

@@ -269,6 +269,11 @@ impl Coordinator {
             Event::Abandon { worker, ticket } => self.abandon((worker, ticket), out),
             Event::ReadBarrier { worker, ticket } => self.read_barrier((worker, ticket), out),
             Event::OrderBarrier { worker, ticket } => self.order_barrier((worker, ticket), out),
+            Event::ColumnVersions {
+                worker,
+                ticket,
+                highest,
+            } => self.ask_for_column_versions((worker, ticket), highest, out),
             Event::AwaitVisibleEverywhere {
                 worker,
                 ticket,
@@ -523,6 +528,7 @@ impl Coordinator {
         if !self.replicated.has_rules() && self.may_send_status() && self.all_run(Release::V0_6) {
             self.offer_status(message::rules(self.sender()), out);
         }
+        self.announce_minor(out);
         let stable = (self.restart_gid(), self.replicated.flushed_by_all());
         if stable != self.stable {
             self.stable = stable;
@@ -612,6 +618,7 @@ impl Coordinator {
             Event::Multicast { worker, ticket, .. }
             | Event::ReadBarrier { worker, ticket }
             | Event::OrderBarrier { worker, ticket }
+            | Event::ColumnVersions { worker, ticket, .. }
             | Event::Reserve { worker, ticket, .. }
             | Event::AwaitFree { worker, ticket, .. }
             | Event::NextHolder { worker, ticket, .. }

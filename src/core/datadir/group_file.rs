@@ -43,8 +43,8 @@ const _: () = assert!(GROUP_NAME_BYTES_MAX < CRC_AT - NAME_AT);
 /// Content of the file.
 ///
 /// Encoding, little endian: magic u32, version u16, length of the name u16, group u64, gid u64,
-/// database u32, features u32, name (64 bytes, filled up with zeros), CRC32 of everything before it
-/// u32. Files of release 0.1.0 have features 0, and that release ignores them.
+/// database u32, features u8, versions of columns u8, 0 u16, name (64 bytes, filled up with zeros),
+/// CRC32 of everything before it u32. Files of release 0.1.0 have features 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct State {
     /// Random id of the group.
@@ -57,7 +57,9 @@ pub struct State {
     pub gid: Gid,
     /// The level of the release whose formats the group uses (`mode.rs`). All members could
     /// read them when they were enabled, so a member that joins must too.
-    pub features: u32,
+    pub features: u8,
+    /// Whether the group gives versions to columns, so that a member must know them.
+    pub has_column_versions: bool,
 }
 
 /// Reason why the file can't be used.
@@ -101,7 +103,8 @@ impl State {
         b[8..16].copy_from_slice(&self.group.0.to_le_bytes());
         b[16..24].copy_from_slice(&self.gid.0.to_le_bytes());
         b[24..28].copy_from_slice(&self.database.0.to_le_bytes());
-        b[28..32].copy_from_slice(&self.features.to_le_bytes());
+        b[28] = self.features;
+        b[29] = self.has_column_versions.into();
         b[NAME_AT..NAME_AT + self.name.len()].copy_from_slice(self.name.as_bytes());
         let crc = crc32fast::hash(&b[..CRC_AT]);
         b[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
@@ -132,7 +135,8 @@ impl State {
             name: name.to_owned(),
             database: Oid(u32_at(24)),
             gid: Gid(u64_at(16)),
-            features: u32_at(28),
+            features: b[28],
+            has_column_versions: b[29] != 0,
         })
     }
 
@@ -194,6 +198,7 @@ mod tests {
             database: Oid(16384),
             gid: Gid(77),
             features: 0,
+            has_column_versions: false,
         }
     }
 
@@ -215,10 +220,11 @@ mod tests {
         let features = 3;
         let later = State {
             features,
+            has_column_versions: true,
             ..state()
         };
         let bytes = later.encode();
-        assert_eq!(&bytes[24..33], &[0, 64, 0, 0, 3, 0, 0, 0, b's']);
+        assert_eq!(&bytes[24..33], &[0, 64, 0, 0, 3, 1, 0, 0, b's']);
         assert_eq!(State::decode(&bytes).unwrap(), later);
     }
 

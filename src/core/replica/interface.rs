@@ -188,6 +188,8 @@ pub enum Effect {
     Late(WorkerTicket),
     /// See [`coordinator::Effect::DroppedForRoom`].
     DroppedForRoom(FragmentsOf),
+    /// See [`coordinator::Effect::HasColumnVersions`].
+    HasColumnVersions,
     /// A SERIALIZABLE transaction has searched this relation; see
     /// [`coordinator::Effect::Searched`].
     Searched(u32, Detail),

@@ -16,7 +16,9 @@ use super::reread::Reread;
 use super::start_error::StartError;
 use crate::coordinator::message::Capabilities;
 use crate::coordinator::swap::message::RECORD_FILE;
-use crate::coordinator::{Config as CoreConfig, Coordinator, GroupParameters, compatibility};
+use crate::coordinator::{
+    Birth, Config as CoreConfig, Coordinator, GroupParameters, compatibility,
+};
 use crate::gcs::egcs::auth::Local;
 use crate::gcs::egcs::disk::{Disk, FileDisk};
 use crate::gcs::egcs::kind::ByLibrary;
@@ -63,6 +65,8 @@ pub struct Site {
     pub capabilities: Capabilities,
     /// The level of the newest release that all members have run at some time.
     pub features: u8,
+    /// The minor release of this server's PostgreSQL.
+    pub minor: u8,
     /// What the member is meant to be.
     pub role: MemberRole,
     /// Parameters of the core; [`GroupParameters::default`] outside of tests.
@@ -120,9 +124,9 @@ fn empty_log(dir: &Path) -> Result<FileDisk, StartError> {
     empty().map_err(|e| StartError::Io("empty the group log's directory".into(), e))
 }
 
-/// Creates a group of one member: this server, with number 1. It locks across members if
-/// `has_locks`. Afterwards [`restart`] starts the member.
-pub fn bootstrap(site: &Site, group: GroupId, has_locks: bool) -> Result<(), StartError> {
+/// Creates a group of one member: this server, with number 1. Afterwards [`restart`] starts the
+/// member.
+pub fn bootstrap(site: &Site, group: GroupId, birth: Birth) -> Result<(), StartError> {
     let disk = site.disk()?;
     if Identity::load(&disk)?.is_some() {
         let why = io::Error::from(io::ErrorKind::AlreadyExists);
@@ -132,8 +136,7 @@ pub fn bootstrap(site: &Site, group: GroupId, has_locks: bool) -> Result<(), Sta
         ));
     }
     let member = MemberId(1);
-    let state = has_locks.then(|| crate::coordinator::birth_with_locks(&site.parameters));
-    let state = Bytes::from(state.unwrap_or_default());
+    let state = Bytes::from(birth.checkpoint(&site.parameters));
     let birth = Checkpoint::birth(member, &site.address, Gid::ZERO, state);
     recover::create(&site.fresh_log()?, group, member, birth)?;
     let identity = Identity {
@@ -211,6 +214,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         joining,
         capabilities: site.capabilities,
         features: site.features,
+        minor: site.minor,
         parameters: site.parameters,
     });
     core.start_as(site.role);

@@ -76,6 +76,9 @@ pub struct Membership {
     /// The [level](Release::level) of the oldest release among the members. Written by the
     /// coordinator.
     pub features: AtomicU32,
+    /// 1 once the group gives versions to columns. Written at server start, when the server enters
+    /// a group, and by the coordinator.
+    pub column_versions: AtomicU32,
     /// GID that the WAL of this copy had reached when recovery ended. Written by the startup
     /// process.
     pub recovered_gid: AtomicU64,
@@ -94,6 +97,7 @@ impl Default for Membership {
             group_name: Text::default(),
             failure: Text::default(),
             features: AtomicU32::new(0),
+            column_versions: AtomicU32::new(0),
             recovered_gid: AtomicU64::new(0),
         }
     }
@@ -148,6 +152,17 @@ impl Membership {
     /// The level of the oldest release among the members.
     pub fn features(&self) -> u8 {
         self.features.load(Ordering::Relaxed) as u8
+    }
+
+    /// Whether the group gives versions to columns.
+    pub fn has_column_versions(&self) -> bool {
+        self.column_versions.load(Ordering::SeqCst) != 0
+    }
+
+    /// Notes whether it does.
+    pub fn set_column_versions(&self, are_given: bool) {
+        self.column_versions
+            .store(are_given.into(), Ordering::SeqCst);
     }
 
     /// Whether all members run this release or a later one.

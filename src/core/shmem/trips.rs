@@ -18,17 +18,20 @@ pub enum Purpose {
     Commit,
     /// The commit of a late writer: its changeset, the answers, and its changeset again.
     LateCommit,
+    /// Versions of columns.
+    Columns,
 }
 
 impl Purpose {
     /// All purposes, by number.
-    pub const ALL: [Purpose; 6] = [
+    pub const ALL: [Purpose; 7] = [
         Purpose::Rows,
         Purpose::Objects,
         Purpose::Values,
         Purpose::Release,
         Purpose::Commit,
         Purpose::LateCommit,
+        Purpose::Columns,
     ];
 
     /// The name in the view.
@@ -41,6 +44,7 @@ impl Purpose {
             Purpose::Release => "release",
             Purpose::Commit => "commit",
             Purpose::LateCommit => "late commit",
+            Purpose::Columns => "columns",
         }
     }
 }

@@ -52,6 +52,7 @@ pub(super) fn serve() -> Option<SlotNo> {
                 Ok(
                     ToCoordinator::ReadBarrier { ticket }
                     | ToCoordinator::OrderBarrier { ticket }
+                    | ToCoordinator::ColumnVersions { ticket, .. }
                     | ToCoordinator::AwaitVisibleEverywhere { ticket, .. }
                     | ToCoordinator::AwaitFree { ticket, .. }
                     | ToCoordinator::NextHolder { ticket, .. }

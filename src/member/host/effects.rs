@@ -61,6 +61,7 @@ impl PgHost {
                 let slot = self.shared.slot(SlotNo(of.worker));
                 slot.no_room_ticket.store(of.ticket, Ordering::SeqCst);
             }
+            Effect::HasColumnVersions => shmem::group().set_column_versions(true),
             Effect::Late((worker, ticket)) => {
                 let slot = self.shared.slot(SlotNo(worker));
                 slot.late_ticket.store(ticket, Ordering::SeqCst);
@@ -141,6 +142,7 @@ impl PgHost {
                 relation,
                 member,
             },
+            Outcome::ColumnVersions { first } => ToWorker::ColumnVersions { ticket, first },
             Outcome::BelowFloor => ToWorker::BelowFloor { ticket },
             Outcome::Fragment { kept } => ToWorker::Fragment { ticket, kept },
             Outcome::FragmentsLost => ToWorker::FragmentsLost { ticket },

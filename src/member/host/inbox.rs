@@ -141,6 +141,14 @@ impl PgHost {
                     },
                 );
             }
+            ToCoordinator::ColumnVersions { ticket, highest } => tell_core(
+                out,
+                Event::ColumnVersions {
+                    worker: from.0,
+                    ticket,
+                    highest,
+                },
+            ),
             ToCoordinator::OrderBarrier { ticket } => {
                 tell_core(
                     out,

@@ -7,6 +7,7 @@ use super::own_data::{OwnDataSearch, Replaceability};
 use super::transfers::{TransferEnd, Transfers};
 use crate::pg::{elog, shmem, sys};
 use crate::process::wait::Wait;
+use pgr_core::coordinator::check_minor;
 use pgr_core::datadir::group_file::State;
 use pgr_core::datadir::resync_files::{self, Successor, Terms};
 use pgr_core::gcs::TICK_MS;
@@ -37,6 +38,12 @@ pub fn find(
     let mut problems = Vec::new();
     for seed in seeds.iter().filter(|seed| **seed != site.address) {
         match Guest::connect(site, seed, group, go_on).and_then(|mut guest| guest.describe(go_on)) {
+            Ok(state)
+                if state.has_column_versions
+                    && let Err(why) = check_minor(site.minor) =>
+            {
+                return Err(why);
+            }
             Ok(state) => return Ok((seed.clone(), state)),
             Err(why) => problems.push(format!("{seed}: {why}")),
         }

@@ -85,7 +85,8 @@ fn state() -> Result<State, String> {
             name: shmem::group().group_name.get(),
             database: Oid(shmem::group().database.load(SeqCst)),
             gid: shmem::order().shown(),
-            features: shmem::group().features().into(),
+            features: shmem::group().features(),
+            has_column_versions: shmem::group().has_column_versions(),
         }),
         other => Err(format!("its state is {}", other.name())),
     }

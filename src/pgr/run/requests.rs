@@ -109,6 +109,7 @@ mod tests {
                 database: Oid(1),
                 gid: Gid::ZERO,
                 features: 0,
+                has_column_versions: false,
             };
             why_not_restored(&source, Some(&group), noted)
         };

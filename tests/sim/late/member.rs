@@ -95,6 +95,7 @@ impl Member {
                 changeset_kb: 0,
             },
             features: 0,
+            minor: 0,
             parameters: setup.parameters,
         };
         let mut member = Member {

@@ -12,7 +12,7 @@ use pgr_core::changeset::header::{
 };
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::coordinator::message::{self, Message};
-use pgr_core::coordinator::{Event, GroupParameters, Replicated, birth_with_locks};
+use pgr_core::coordinator::{Birth, Event, GroupParameters, Replicated};
 use pgr_core::gcs::{self, Delivery};
 use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
 use pgr_core::locks::directory::Order;
@@ -81,7 +81,14 @@ impl World {
         let is_upgraded = rng.per_mille(200) && !is_sudden || always_upgrades;
         let (releases, birth) = match is_upgraded {
             true => ([Release::V0_6, Release::V0_6, Release::V0_5], Vec::new()),
-            false => ([Release::V0_6; MEMBERS], birth_with_locks(&parameters)),
+            false => (
+                [Release::V0_6; MEMBERS],
+                Birth {
+                    has_locks: true,
+                    ..Birth::default()
+                }
+                .checkpoint(&parameters),
+            ),
         };
         let start = |at: usize| {
             let id = (MemberId(at as u16 + 1), Incarnation(1));

@@ -62,6 +62,7 @@ pub fn config(recovered: u64) -> Config {
         joining: false,
         capabilities: Default::default(),
         features: 0,
+        minor: 0,
         parameters: PARAMETERS,
     }
 }

@@ -7,6 +7,7 @@ mod claims;
 mod dispatching;
 mod ending;
 mod fragment_window;
+mod minor;
 mod passive;
 mod recovering;
 mod reserving;

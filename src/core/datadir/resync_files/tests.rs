@@ -47,6 +47,7 @@ impl Servers {
                 database: Oid(16384),
                 gid: Gid(gid),
                 features: 0,
+                has_column_versions: false,
             };
             state.write(&servers.0.join(dir)).unwrap();
         }

@@ -101,6 +101,13 @@ pub enum ToCoordinator {
         /// Number of the wait; no transaction has the same.
         ticket: u64,
     },
+    /// A session asks for versions of columns. The answer is [`ToWorker::ColumnVersions`].
+    ColumnVersions {
+        /// Number of the wait; no transaction has the same.
+        ticket: u64,
+        /// They must be higher than this one.
+        highest: u64,
+    },
     /// A writer waits until all members show its commit.
     AwaitVisibleEverywhere {
         /// Number of the wait; no transaction has the same.
@@ -256,6 +263,13 @@ pub enum ToWorker {
         /// For `ReadBarrier`: no acknowledged transaction has a higher GID. For
         /// `AwaitVisibleEverywhere`: all members show this GID.
         gid: Gid,
+    },
+    /// The session has got a range of versions for columns.
+    ColumnVersions {
+        /// Number of the wait.
+        ticket: u64,
+        /// The first of them.
+        first: u64,
     },
     /// The changeset does not agree with the prepared transactions.
     Refused {
@@ -477,6 +491,7 @@ variants!(ToCoordinator {
     27 => Ahead { number, request, fetches },
     28 => NextHolder { ticket, hash, mode, after },
     29 => CheckRead { ticket, check },
+    30 => ColumnVersions { ticket, highest },
 });
 
 variants!(ToWorker {
@@ -495,6 +510,7 @@ variants!(ToWorker {
     14 => Done,
     15 => Failed,
     16 => Dependent { ticket, relation },
+    17 => ColumnVersions { ticket, first },
 });
 
 variants!(ToHelper {
