@@ -3,6 +3,11 @@
 use local_group::Server;
 use std::process::{Child, Command, Stdio};
 
+/// Two updates, a delete and an insert.
+const WRITES_PER_TRANSACTION: f64 = 4.0;
+/// Not all, because a statement can miss a row that another client is replacing.
+const CHANGED_MIN: f64 = 0.99;
+
 /// How sysbench reaches one server.
 pub struct Target {
     pub arguments: Vec<String>,
@@ -53,7 +58,7 @@ pub struct Outcome {
     pub p99_ms: f64,
 }
 
-/// Runs `threads` clients on each server.
+/// Runs `threads` clients on each server. Panics if their writes don't find their rows.
 pub fn run(targets: &[Target], threads: u32, seconds: u32) -> Outcome {
     let more = [
         format!("--threads={threads}"),
@@ -63,7 +68,7 @@ pub fn run(targets: &[Target], threads: u32, seconds: u32) -> Outcome {
     let begin = |target: &Target| target.command("run", &more).stdout(Stdio::piped()).spawn();
     let running: Vec<_> = targets.iter().map(begin).collect();
     let mut outcome = Outcome::default();
-    for child in running {
+    for (target, child) in targets.iter().zip(running) {
         let output = child.and_then(Child::wait_with_output).expect("sysbench");
         let text = String::from_utf8_lossy(&output.stdout);
         let number = |line: &str, after: char| {
@@ -72,6 +77,14 @@ pub fn run(targets: &[Target], threads: u32, seconds: u32) -> Outcome {
             (word.and_then(|word| word.parse::<f64>().ok()))
                 .unwrap_or_else(|| panic!("sysbench says:\n{text}"))
         };
+        // sysbench counts a statement as a write only if the server reports a changed row.
+        let changed = number("write:", ':');
+        let expected = WRITES_PER_TRANSACTION * number("transactions:", ':');
+        assert!(
+            changed >= CHANGED_MIN * expected,
+            "only {changed} of {expected} writes have changed a row, with {:?}",
+            target.arguments
+        );
         outcome.tps += number("transactions:", '(');
         outcome.errors += number("ignored errors:", '(');
         outcome.p99_ms = outcome.p99_ms.max(number("99th percentile:", ':'));
