@@ -371,3 +371,22 @@ fn helpers_bear_indexes_that_are_made_anew_beside_them() {
     });
     group.assert_identical();
 }
+
+/// GiST keeps only the bounds of a multirange, and only a float for an address.
+#[test]
+fn rows_whose_keys_look_alike_in_their_index_are_told_apart() {
+    support::share_group();
+    let init = "CREATE EXTENSION btree_gist;
+        CREATE TABLE m (id int4multirange, during int4range, v int4, PRIMARY KEY (id, during WITHOUT OVERLAPS));
+        CREATE TABLE a (id inet, during int4range, v int4, PRIMARY KEY (id, during WITHOUT OVERLAPS));
+        INSERT INTO m SELECT format('{[0,1),[%s,%s),[99,100)}', i * 10, i * 10 + 1)::int4multirange, '[1,2)', i FROM generate_series(1, 5) i;
+        INSERT INTO a SELECT '2001:db8::'::inet + i, '[1,2)', i FROM generate_series(1, 5) i;";
+    let group = group("rows-lossy", 2, init);
+    for table in ["m", "a"] {
+        group.execute(1, &format!("DELETE FROM {table} WHERE v = 2"));
+        group.execute(2, &format!("UPDATE {table} SET v = 40 WHERE v = 4"));
+        let sum = format!("SELECT sum(v) FROM {table}");
+        group.running().for_each(|s| group.await_value(s, &sum, 49));
+    }
+    group.assert_identical();
+}

@@ -558,14 +558,50 @@ pgr_shim_scan_key(ScanKeyData *key, int column, uint16 strategy, Oid proc,
 								 collation, proc, (Datum) 0));
 }
 
-/* Finds the first row for these keys.  Returns false if there is none. */
+/* Has a row these keys?  The scan's own copy of them may have other functions. */
+static bool
+has_keys(Relation index, ScanKeyData *keys, int nkeys, TupleTableSlot *slot)
+{
+	MemoryContext scratch = AllocSetContextCreate(CurrentMemoryContext, "pgr recheck",
+												  ALLOCSET_SMALL_SIZES);
+	MemoryContext old = MemoryContextSwitchTo(scratch);
+	bool		equal = true;
+
+	for (int i = 0; equal && i < nkeys; i++)
+	{
+		bool		isnull;
+		Datum		value = slot_getattr(slot, index->rd_index->indkey.values[i], &isnull);
+
+		equal = !isnull && DatumGetBool(FunctionCall2Coll(&keys[i].sk_func, keys[i].sk_collation,
+														  value, keys[i].sk_argument));
+	}
+	MemoryContextSwitchTo(old);
+	MemoryContextDelete(scratch);
+	return equal;
+}
+
+/*
+ * Finds the first row for these keys.  Returns false if there is none.
+ *
+ * A key WITHOUT OVERLAPS has a GiST index, which may keep only an approximation
+ * of a value, such as the bounds of a multirange.  Whoever searches an index that
+ * is not unique compares whole rows anyway.
+ */
 static bool
 scan_find(IndexScanDesc scan, Snapshot snapshot, ScanKeyData *keys, int nkeys,
 		  TupleTableSlot *slot)
 {
+	Relation	index = scan->indexRelation;
+
 	scan->xs_snapshot = snapshot;
 	index_rescan(scan, keys, nkeys, NULL, 0);
-	return index_getnext_slot(scan, ForwardScanDirection, slot);
+	while (index_getnext_slot(scan, ForwardScanDirection, slot))
+	{
+		if (!scan->xs_recheck || !index->rd_index->indisunique ||
+			has_keys(index, keys, nkeys, slot))
+			return true;
+	}
+	return false;
 }
 
 int
