@@ -19,7 +19,7 @@ use crate::pg::probe::Probe;
 use crate::pg::relation::{self, Handle};
 use crate::pg::scan::{EqualityScan, Finger};
 use crate::pg::trigger::{self, Triggers};
-use crate::pg::{extensions, guc, shmem, sys};
+use crate::pg::{extensions, guc, guess, shmem, sys};
 use pgr_core::bounds;
 use pgr_core::row::computed::{Shape, ValuePositions};
 use pgr_core::row::layout::Attrs;
@@ -560,7 +560,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         }
         let reads = reads(index, info, table.attrs.len())?;
         if Some(index_oid) == identity
-            || identity.is_none() && digest.is_none() && finds_rows(index)
+            || identity.is_none() && digest.is_none() && finds_rows(index)?
         {
             finders.push(finder(index));
         } else if identity.is_none() && form.indisvalid {
@@ -665,10 +665,12 @@ fn finder(index: Handle) -> Finder {
 }
 
 /// Whether an equality search in this index finds every row that a helper's snapshot shows. The
-/// index may not have expressions or a predicate.
-fn finds_rows(index: Handle) -> bool {
+/// index may not have expressions or a predicate. Unless it is inert, a search can raise an error
+/// that the origin has not met, as for a composite value that is older than a change of its type.
+fn finds_rows(index: Handle) -> Result<bool> {
     let form = relation::index_form(index);
-    form.indisvalid
+    Ok(form.indisvalid
         && !form.indcheckxmin
         && [sys::BTREE_AM_OID, sys::HASH_AM_OID].contains(&relation::form(index).relam)
+        && guess::is_inert(index)?)
 }

@@ -66,6 +66,8 @@ pub struct Relation {
     /// The identity columns with their hash functions. `None` if a type has no hash function; the
     /// relation is `exclusive` then.
     identity: Option<Columns>,
+    /// Equality function and collation of each identity column, if these have composite types.
+    equalities: Vec<(u32, u32)>,
     /// Number and type of the columns whose values may name roles.
     pub role_columns: Vec<(usize, u32)>,
     /// Whether members store different values in a column, so that their rows have no common hash.
@@ -330,8 +332,21 @@ impl Relation {
                 data,
                 true,
             ),
-            None => Ok(None),
+            None => self.check_identity(spans, data).map(|()| None),
         }
+    }
+
+    /// A composite value can be stored although it is older than a change of its type. A helper
+    /// could not search for it, so the origin must fail first. Hashing has that effect, too.
+    fn check_identity(&self, spans: &[Span], data: &[u8]) -> Result<()> {
+        for (column, &(function, collation)) in self.identity_columns.iter().zip(&self.equalities) {
+            let i = usize::from(*column);
+            if let Some(bytes) = spans[i].of(data) {
+                let value = tuple::datum(self.attrs[i], bytes);
+                index::compare_with_itself(function, collation, value)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -446,6 +461,7 @@ fn build(rel: Handle) -> Result<Relation> {
         fingerprint: relation::fingerprint(&columns),
         identity_index: 0,
         identity: None,
+        equalities: Vec::new(),
         identity_columns: Vec::new(),
         role_columns: Vec::new(),
         has_own_xid: extensions::own_xid_column(rel).is_some(),
@@ -619,6 +635,12 @@ fn add_index(
     if identity {
         rel.identity_index = relation::oid(index);
         rel.identity_columns = keys.iter().map(|k| *k as u16 - 1).collect();
+        if !index::row_types(index)?.is_empty() {
+            for i in 0..keys.len() {
+                let (_, function) = relation::index_search(index, i)?;
+                (rel.equalities).push((function, relation::index_collation(index, i)));
+            }
+        }
     }
     if form.indisexclusion {
         (rel.exclusive, rel.unmet) = (true, true);

@@ -416,3 +416,9 @@ pub fn row_types(index: Handle) -> Result<Vec<u32>> {
             .collect()
     })
 }
+
+/// Fails if this equality function of an index can't read a value.
+pub fn compare_with_itself(function: u32, collation: u32, value: sys::Datum) -> Result<()> {
+    // SAFETY: `value` is of the function's type.
+    guard::call0(|e| unsafe { sys::pgr_shim_compare_with_itself(function, collation, value, e) })
+}

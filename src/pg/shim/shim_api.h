@@ -318,6 +318,8 @@ extern int	pgr_shim_is_attached(const char *name, bool *out, ErrorData **edata);
 /* shim_catalog.c */
 extern Oid	pgr_shim_name_index(Oid catalogid);
 extern int	pgr_shim_catalog_row(Relation catalog, HeapTuple tuple, PgrRow *out, ErrorData **edata);
+extern int	pgr_shim_has_other_version(Relation catalog, HeapTuple identity, HeapTuple values,
+									   bool *out, ErrorData **edata);
 extern int	pgr_shim_catalog_scan(Oid catalog, Oid index, const Oid *keys, int nkeys, List **out,
 								  ErrorData **edata);
 extern int	pgr_shim_relation_of_file(Oid tablespace, RelFileNumber file, Oid *out,
@@ -466,6 +468,7 @@ extern int	pgr_shim_form_entry(IndexInfo *info, TupleTableSlot *slot, const PgrC
 extern int	pgr_shim_index_insert(Relation index, Relation heap, IndexInfo *info,
 								  TupleTableSlot *slot, const PgrComputed *computed,
 								  IndexUniqueCheck check, bool unchanged, ErrorData **edata);
+extern int	pgr_shim_compare_with_itself(Oid function, Oid collation, Datum value, ErrorData **edata);
 extern int	pgr_shim_index_insert_done(Relation index, IndexInfo *info, ErrorData **edata);
 
 /* shim_probe.c */

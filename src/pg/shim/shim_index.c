@@ -339,6 +339,13 @@ pgr_shim_index_insert(Relation index, Relation heap, IndexInfo *info, TupleTable
 	GUARD(insert_entry(index, heap, info, slot, computed, check, unchanged));
 }
 
+/* Raises what a search for this value would raise when it meets the value. */
+int
+pgr_shim_compare_with_itself(Oid function, Oid collation, Datum value, ErrorData **edata)
+{
+	GUARD((void) OidFunctionCall2Coll(function, collation, value, value));
+}
+
 /* Releases what this index keeps from one insertion to the next. */
 int
 pgr_shim_index_insert_done(Relation index, IndexInfo *info, ErrorData **edata)
