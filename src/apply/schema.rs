@@ -37,6 +37,8 @@ const VALID: usize = column(sys::Anum_pg_index_indisvalid);
 const READY: usize = column(sys::Anum_pg_index_indisready);
 const PRIMARY: usize = column(sys::Anum_pg_index_indisprimary);
 const REPLICA_IDENTITY: usize = column(sys::Anum_pg_index_indisreplident);
+/// Column of `pg_attribute`.
+const OPTIONS: usize = column(sys::Anum_pg_attribute_attoptions);
 
 fn open_catalog(oid: u32) -> Result<Handle> {
     relation::open(oid, sys::RowExclusiveLock as i32)?
@@ -185,6 +187,13 @@ impl Applier<'_> {
                 applier.schema.local.make_room(&duplicates)?;
             }
             applier.schema.local.before_update(&row, &changed)?;
+            if oid == sys::AttributeRelationId
+                && changed[OPTIONS]
+                && catalog::has_other_version(catalog, identity, values)?
+            {
+                let table = row.number(sys::Anum_pg_attribute_attrelid);
+                applier.schema.local.before_new_layout(table)?;
+            }
             if let Some(object) = row.object().filter(|_| oid == sys::ExtensionRelationId)
                 && let Some(extension) = catalog::row(object)?
             {

@@ -123,6 +123,14 @@ pub fn duplicates(
     })
 }
 
+/// Whether an update of `pg_attribute` gives a column another version. `values` has its options.
+pub fn has_other_version(catalog: Handle, identity: Tuple, values: Tuple) -> Result<bool> {
+    // SAFETY: rows of this open catalog.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_has_other_version(catalog.raw(), identity.0, values.0, out, e)
+    })
+}
+
 /// An object that depends on another one.
 #[derive(Clone, Copy, Debug)]
 pub struct Dependent {

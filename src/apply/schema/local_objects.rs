@@ -14,6 +14,10 @@ use crate::pg::schema::Object;
 use crate::pg::{backend, elog, local, relation, sys, transaction, victim};
 use std::collections::{BTreeSet, HashSet};
 
+/// OIDs of `pg_cast` and `pg_operator`.
+const CASTS: u32 = 2605;
+const OPERATORS: u32 = 2617;
+
 /// The objects of this member that one schema change has met.
 #[derive(Default)]
 pub(super) struct LocalObjects {
@@ -21,6 +25,17 @@ pub(super) struct LocalObjects {
     sessions: BTreeSet<u32>,
     /// Relations that have no temporary children: they are new, or have lost them.
     childless: HashSet<u32>,
+    /// Relations whose rows no temporary object holds any more.
+    unheld: HashSet<u32>,
+}
+
+/// What must go of the objects that use a type.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holders {
+    /// Relations that store its values.
+    Relations,
+    /// Also all that may have a value of it in an expression.
+    All,
 }
 
 impl LocalObjects {
@@ -91,7 +106,7 @@ impl LocalObjects {
                 if any(&[sys::Anum_pg_attribute_attisdropped]) {
                     return Ok(());
                 }
-                self.evict_stored(row_type(table)?)
+                self.before_new_layout(table)
             }
             (sys::RelationRelationId, Some(table)) if any(&[sys::Anum_pg_class_relispartition]) => {
                 self.evict_children(table.oid)
@@ -103,6 +118,16 @@ impl LocalObjects {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Called before existing values of a relation's row type become unreadable: a column gets
+    /// another type or another version. It gets the latter even if its type stays.
+    pub fn before_new_layout(&mut self, relation: u32) -> Result<()> {
+        if !self.unheld.insert(relation) {
+            return Ok(());
+        }
+        self.evict_children(relation)?;
+        self.evict_holders(row_type(relation)?, Holders::All)
     }
 
     /// Called before the row with this identity is deleted. For relations, see
@@ -168,7 +193,7 @@ impl LocalObjects {
             0 if is_inherited => {
                 self.evict_children(constraint.number(sys::Anum_pg_constraint_conrelid))
             }
-            1.. if is_valid => self.evict_stored(of_type(domain)),
+            1.. if is_valid => self.evict_holders(of_type(domain), Holders::Relations),
             _ => Ok(()),
         }
     }
@@ -178,33 +203,38 @@ impl LocalObjects {
         if !self.childless.insert(relation) {
             return Ok(());
         }
-        for parent in [Object::relation(relation), row_type(relation)?] {
-            self.evict_dependents(parent, |d| {
-                d.object.class == sys::RelationRelationId && d.column == 0
-            })?;
+        let is_whole = |d: &Dependent| d.object.class == sys::RelationRelationId && d.column == 0;
+        self.evict_dependents(Object::relation(relation), is_whole)?;
+        // An index or a partition key depends on the type of its expression in the same way.
+        let of = row_type(relation)?;
+        let is_typed = |row: Row| row.number(sys::Anum_pg_class_reloftype) == of.oid;
+        for Dependent { object, .. } in catalog::dependents(of)?.into_iter().filter(is_whole) {
+            if catalog::row(object)?.is_some_and(is_typed) {
+                self.evict(object)?;
+            }
         }
         Ok(())
     }
 
-    /// Evicts the relations that store values of a type, however deep in arrays, domains, ranges
-    /// and rows. The origin has searched its own in the same way, by
+    /// Evicts the objects that hold values of a type, however deep in arrays, domains, ranges and
+    /// rows. The origin has searched its own in the same way, by
     /// find_composite_type_dependencies().
-    fn evict_stored(&mut self, stored: Object) -> Result<()> {
+    fn evict_holders(&mut self, stored: Object, holders: Holders) -> Result<()> {
         let (mut types, mut seen) = (vec![stored], HashSet::new());
         while let Some(next) = types.pop() {
             if !seen.insert(next) {
                 continue;
             }
             for Dependent { object, .. } in catalog::dependents(next)? {
-                match object.class {
-                    sys::TypeRelationId => types.push(object),
-                    sys::RelationRelationId => {
-                        types.push(row_type(object.oid)?);
-                        if !matches!(relation::persistence_and_kind(object.oid)?.1, b'v' | b'c') {
-                            self.evict(object)?;
-                        }
-                    }
-                    _ => {}
+                let holds = if object.class == sys::RelationRelationId {
+                    types.push(row_type(object.oid)?);
+                    !matches!(relation::persistence_and_kind(object.oid)?.1, b'v' | b'c')
+                } else {
+                    types.extend(Some(object).filter(|o| o.class == sys::TypeRelationId));
+                    holders == Holders::All && may_have_constants(object)?
+                };
+                if holds {
+                    self.evict(object)?;
                 }
             }
         }
@@ -237,6 +267,21 @@ impl LocalObjects {
             }
         }
     }
+}
+
+/// False only of objects that are known to store no expression.
+fn may_have_constants(object: Object) -> Result<bool> {
+    let expressions: &[u32] = match object.class {
+        CASTS | OPERATORS => return Ok(false),
+        sys::TypeRelationId => &[sys::Anum_pg_type_typdefaultbin],
+        sys::ProcedureRelationId => &[
+            sys::Anum_pg_proc_proargdefaults,
+            sys::Anum_pg_proc_prosqlbody,
+        ],
+        _ => return Ok(true),
+    };
+    let has_any = |row: Row| expressions.iter().any(|column| row.is_set(*column));
+    Ok(catalog::row(object)?.is_some_and(has_any))
 }
 
 fn of_type(oid: u32) -> Object {

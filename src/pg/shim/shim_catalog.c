@@ -7,6 +7,7 @@
 
 #include "access/genam.h"
 #include "access/htup_details.h"
+#include "access/reloptions.h"
 #include "access/table.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
@@ -145,6 +146,31 @@ int
 pgr_shim_catalog_row(Relation catalog, HeapTuple tuple, PgrRow *out, ErrorData **edata)
 {
 	GUARD(read_row(catalog, tuple, out));
+}
+
+static bool
+has_other_version(Relation catalog, HeapTuple identity, HeapTuple values)
+{
+#if PG_VERSION_NUM >= 180007
+	Form_pg_attribute column = (Form_pg_attribute) GETSTRUCT(identity);
+	TupleDesc	desc = RelationGetDescr(catalog);
+	bool		is_null;
+	AttrNumber	number = DatumGetInt16(heap_getattr(identity, Anum_pg_attribute_attnum, desc, &is_null));
+	Datum		old = get_attoptions(column->attrelid, number);
+	Datum		new = heap_getattr(values, Anum_pg_attribute_attoptions, desc, &is_null);
+
+	return attoptions_get_version(old, false) != attoptions_get_version(new, is_null);
+#else
+	return false;
+#endif
+}
+
+/* Do the options in "values" give the row of pg_attribute with this identity another version? */
+int
+pgr_shim_has_other_version(Relation catalog, HeapTuple identity, HeapTuple values, bool *out,
+						   ErrorData **edata)
+{
+	GUARD(*out = has_other_version(catalog, identity, values));
 }
 
 List *
