@@ -27,6 +27,8 @@ const OWN: &[&str] = &[
     "Write-Ahead Log / Recovery Target",
     "bonjour_name",
     "cluster_name",
+    // A member with PostgreSQL 18.6 would not start with it.
+    "composite_type_mismatch",
     "krb_server_keyfile",
     "listen_addresses",
     "log_directory",
