@@ -63,12 +63,9 @@ expect s1=40001 final="1:1 2:1 7:7|0|0"
 permutation none j2 look w1 c1
 expect s1=ok final="1:1 2:0 8:8|0|0"
 
-# That a row is there is all that ON CONFLICT DO NOTHING, or a duplicate key, has read.
+# That a row is there is all that a duplicate key has read. ON CONFLICT DO NOTHING has read at least that; from PostgreSQL 18.7 on, the whole row.
 permutation skip d2 look w1 c1
 expect s1=40001 final="2:1|0|0"
-
-permutation skip u2 look w1 c1
-expect s1=ok final="1:9 2:0|0|0"
 
 permutation skop e2 look w1 c1
 expect s1=40001 final="1:1 2:1|0|0"
