@@ -107,3 +107,33 @@ fn what_is_left_out_in_a_further_database_is_named() {
         report.unchecked
     );
 }
+
+/// The operator class changes its answer as PostgreSQL's own did in 18.7.
+#[test]
+fn indexes_on_bpchar_from_before_its_deduplication_ended_are_told_from_damage() {
+    let answer = |safe| {
+        format!("CREATE OR REPLACE FUNCTION is_safe(oid) RETURNS bool IMMUTABLE RETURN {safe}")
+    };
+    let init = answer(true)
+        + "; CREATE OPERATOR CLASS former FOR TYPE bpchar USING btree AS
+            OPERATOR 1 <, OPERATOR 2 <=, OPERATOR 3 =, OPERATOR 4 >=, OPERATOR 5 >,
+            FUNCTION 1 bpcharcmp(bpchar, bpchar), FUNCTION 4 is_safe(oid);
+        CREATE TABLE t (id int4, fixed char(3), free bpchar, short varchar(3));
+        CREATE INDEX padded ON t (id, fixed former); CREATE INDEX unpadded ON t (fixed former, free former);
+        CREATE INDEX varying ON t (short former);";
+    let group = group("verify-bpchar", 1, &init);
+    group.execute(1, &answer(false));
+    let report = verify(&group, TIMEOUT).expect("verify");
+    let names = |lines: &[String]| {
+        let advised = lines
+            .iter()
+            .inspect(|l| assert!(l.contains("REINDEX"), "{l}"));
+        Vec::from_iter(advised.filter_map(|l| l.split(' ').nth(1))).join(" ")
+    };
+    assert_eq!(names(&report.unchecked), "public.padded");
+    assert_eq!(names(&report.differences), "public.unpadded public.varying");
+
+    group.execute(1, "REINDEX TABLE t");
+    let report = verify(&group, TIMEOUT).expect("verify");
+    assert_eq!([report.unchecked, report.differences].concat(), [""; 0]);
+}

@@ -15,8 +15,11 @@ const DECLARE: &str = "SET LOCAL event_triggers = off;
         LANGUAGE c AS '$libdir/amcheck', 'verify_heapam'";
 
 /// Expressions and predicates were computed with the settings of the writer, which amcheck lacks.
-/// `indexes.rs` has these.
-const RELATIONS: &str = "SELECT c.oid, c.oid::regclass::text, relkind = 'i'
+/// `indexes.rs` has these. The last column says whether an index compares only values of one length
+/// as `bpchar`. It is null if it compares none so.
+const RELATIONS: &str = "SELECT c.oid, c.oid::regclass::text, relkind = 'i',
+      (SELECT bool_and(atttypid = opcintype AND atttypmod >= 0) FROM pg_attribute JOIN pg_opclass o ON o.oid = indclass[attnum - 1]
+       WHERE attrelid = c.oid AND opcintype = 'bpchar'::regtype)
     FROM pg_class c LEFT JOIN pg_index ON indexrelid = c.oid JOIN pg_am m ON m.oid = relam
     WHERE (c.oid >= 16384 OR relname ^@ 'pg_largeobject') AND relpersistence <> 't' AND relkind IN ('r', 'm', 't', 'i')
       AND (amname = 'heap' OR amname = 'btree' AND indisvalid AND indexprs IS NULL AND indpred IS NULL) ORDER BY 2";
@@ -25,6 +28,11 @@ const RELATIONS_AT_ONCE: usize = 32;
 
 /// SQLSTATEs of damaged data and of a damaged index.
 const FAULTS: [&str; 2] = ["XX001", "XX002"];
+
+/// Why amcheck refuses every B-tree on `bpchar` that a release before 18.7 has built. It has no
+/// SQLSTATE of its own, and no translation.
+const DEDUPLICATES: &str = "incorrectly indicates that deduplication is safe";
+const OUTDATED: &str = "it was built before PostgreSQL 18.7";
 
 /// Queries of a relation's OID that return a row for a fault, or raise an error.
 const INDEX: &str = "SELECT '' FROM pg_temp.check_index($1, true) OFFSET 1";
@@ -80,6 +88,14 @@ fn check_one(member: usize, client: &mut Connection, relation: &Row, report: &mu
     let (list, text) = match client.query_and_undo(&query).as_deref() {
         Ok([]) => return,
         Ok([fault, ..]) => (&mut report.differences, fault.text(0).to_owned()),
+        Err(e) if e.message.contains(DEDUPLICATES) && relation.is_true(3) => (
+            &mut report.unchecked,
+            format!("{OUTDATED}, so amcheck refuses it until you run REINDEX"),
+        ),
+        Err(e) if e.message.contains(DEDUPLICATES) && relation.get(3).is_some() => (
+            &mut report.differences,
+            format!("{OUTDATED}, and may have wrong trailing spaces; run REINDEX"),
+        ),
         Err(e) if is_fault(e) => (&mut report.differences, e.to_string()),
         Err(e) => (&mut report.unchecked, e.to_string()),
     };
