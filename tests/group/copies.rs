@@ -6,7 +6,12 @@ use crate::pgr_command::pgr;
 use local_group::Server;
 use local_group::group::query_one;
 use local_group::server::{StopMode, wait_for};
+use nix::sys::stat::Mode;
 use std::fs;
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::OpenOptionsExt;
+use std::process::Stdio;
+use support::archive::Restored;
 use support::{Incident, TIMEOUT, TestGroup, await_state, group, incidents};
 
 const TABLES: &str = "CREATE EXTENSION injection_points; CREATE TABLE t AS SELECT 1 AS id;
@@ -251,4 +256,104 @@ fn two_joins_run_at_once() {
         }
     });
     assert_eq!(group.state(1).members, 3);
+}
+
+const PREPARES: &str = "max_prepared_transactions = 2\n";
+const FUTURE_FILE: &str = "removing future two-phase state file";
+
+fn group_that_prepares(name: &str) -> TestGroup {
+    let mut options = support::options(1);
+    options.configuration += PREPARES;
+    support::group_with(name, options, "CREATE TABLE t AS SELECT 1 AS id")
+}
+
+/// Prepares a transaction, and has its file written. Its XID lies well beyond those of an earlier
+/// checkpoint.
+fn prepare_on_disk(group: &TestGroup) {
+    for sql in [
+        "UPDATE t SET id = 2",
+        "BEGIN; UPDATE t SET id = 3; PREPARE TRANSACTION 'p'",
+        "CHECKPOINT",
+    ] {
+        group.execute(1, sql);
+    }
+}
+
+#[test]
+fn a_copy_keeps_a_transaction_that_is_prepared_while_it_is_sent() {
+    let mut group = group_that_prepares("copies-prepared");
+    // The sender reads this pipe before `pg_twophase`, and until its writer closes it.
+    let gate = group.servers[0].data.join("pg_stat/gate");
+    nix::unistd::mkfifo(&gate, Mode::S_IRWXU).expect("a pipe");
+    group.servers[0].account.own(&gate).expect("chown");
+    let server = empty_server(&mut group, PREPARES);
+    group.start_quietly(2);
+    let mut options = fs::File::options();
+    options.write(true).custom_flags(libc::O_NONBLOCK);
+    let writer = wait_for(TIMEOUT, || options.open(&gate).ok()).expect("the sender reads");
+    prepare_on_disk(&group);
+    fs::remove_file(gate).expect("remove");
+    drop(writer);
+
+    group.await_online(2);
+    assert!(log(&server).contains(FUTURE_FILE));
+    group.execute(2, "COMMIT PREPARED 'p'");
+    group.await_value(&server, "SELECT id::int8 FROM t", 3);
+    assert_eq!((taken(&server), group.assert_identical()), (1, 1));
+}
+
+/// Adds a file that no buffers can hold, and that a base backup reads before `pg_twophase`. A
+/// folder is listed in the order of hashes, or by age in either direction.
+fn add_ballast(server: &Server) {
+    let two_phase = server.data.join("pg_twophase");
+    for attempt in 0.. {
+        let ballast = server.data.join(format!("ballast{attempt}"));
+        let file = fs::File::create(&ballast).expect("create");
+        file.set_len(64 << 20).expect("a size");
+        server.account.own(&ballast).expect("chown");
+        if attempt % 2 == 1 {
+            fs::remove_dir(&two_phase).expect("remove");
+            fs::create_dir(&two_phase).expect("create");
+            server.account.own(&two_phase).expect("chown");
+        }
+        let listed = fs::read_dir(&server.data).expect("list");
+        let mut listed = listed.map(|entry| entry.expect("an entry").path());
+        if listed.find(|path| [&ballast, &two_phase].contains(&path)) == Some(ballast.clone()) {
+            return;
+        }
+        fs::remove_file(ballast).expect("remove");
+    }
+}
+
+#[test]
+fn a_base_backup_keeps_a_transaction_that_is_prepared_while_it_is_sent() {
+    let group = group_that_prepares("copies-prepared-backup");
+    let first = &group.servers[0];
+    add_ballast(first);
+    let mut backup = (first.program("pg_basebackup"))
+        .args(["-d", &first.url("postgres")])
+        .args(["-Ft", "-D-", "-Xfetch", "-cfast", "--no-manifest"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("pg_basebackup");
+    let mut archive = BufReader::new(backup.stdout.take().expect("a pipe"));
+    assert!(!archive.fill_buf().expect("read").is_empty());
+    prepare_on_disk(&group);
+    let mut tar = (first.account.command("sh", &group.dir))
+        .args(["-c", "mkdir -m 700 backup && tar -xC backup"])
+        .stdin(Stdio::piped())
+        .spawn()
+        .expect("tar");
+    io::copy(&mut archive, &mut tar.stdin.take().expect("a pipe")).expect("unpack");
+    assert!(backup.wait().expect("wait").success() && tar.wait().expect("wait").success());
+
+    let restored = Restored::start(first, "backup", "standby.signal", "");
+    let promoted = query_one(&restored.0, "postgres", "SELECT pg_promote()");
+    assert_eq!(promoted.ok(), Some(true));
+    assert!(log(&restored.0).contains(FUTURE_FILE));
+    let prepared = "SELECT count(*) FROM pg_prepared_xacts WHERE gid = 'p'";
+    assert_eq!(
+        query_one(&restored.0, "postgres", prepared).ok(),
+        Some(1_i64)
+    );
 }
