@@ -62,10 +62,10 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} gives no metrics of its disk, backups and configuration"}
       - alert: PostgresRReleasesDiffer
-        expr: count by (job, system_id) (count by (job, system_id, release) (postgres_r_release)) > 1
+        expr: count by (job, system_id) (count by (job, system_id, release, postgresql_version) (postgres_r_release)) > 1
         for: 1d
         labels: {severity: warning}
-        annotations: {summary: "the members of a group run different releases"}
+        annotations: {summary: "the members of a group run different releases of Postgres-R or of PostgreSQL"}
       - alert: PostgresRSettingsDiffer
         expr: count by (job, system_id) (count_values by (job, system_id) ("checksum", postgres_r_settings_checksum)) > 1
         for: 15m

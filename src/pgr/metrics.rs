@@ -179,7 +179,7 @@ fn of_facts(member_id: u16, facts: &Facts) -> String {
     let flag = |is: bool| Some(f64::from(u8::from(is)));
     #[rustfmt::skip]
     let metrics = [
-        ("release", Some(1.0), "The release of Postgres-R that the member runs."),
+        ("release", Some(1.0), "The release of Postgres-R and the version of PostgreSQL that the member runs."),
         ("settings_checksum", Some(configuration.settings_checksum().into()), "A checksum of the settings that members must have in common."),
         ("rules_checksum", configuration.rules_checksum().map(f64::from), "A checksum of pg_hba.conf and pg_ident.conf."),
         ("configuration_errors", count(configuration.errors.len() + usize::from(configuration.refused.is_some())).filter(|_| configuration.rules.is_some() || !configuration.errors.is_empty()), "Lines of the configuration that would make a start fail."),
@@ -208,7 +208,8 @@ fn of_facts(member_id: u16, facts: &Facts) -> String {
             facts.system_id
         );
         if name == "release" {
-            labels += &format!(",release=\"{}\"", facts.release);
+            let (release, version) = (&facts.release, &facts.postgresql_version);
+            labels += &format!(",release=\"{release}\",postgresql_version=\"{version}\"");
         }
         let name = format!("postgres_r_{name}");
         let _ = writeln!(text, "{}{name}{{{labels}}} {value}", heading(&name, help));

@@ -57,6 +57,8 @@ tests:
       - {series: 'postgres_r_settings_checksum{system_id="sick",member_id="1"}', values: 7+0x300}
       - {series: 'postgres_r_rules_checksum{system_id="sick",member_id="1"}', values: 7+0x300}
       - {series: 'postgres_r_release{system_id="sick",member_id="2",release="0.2"}', values: 1+0x300}
+      - {series: 'postgres_r_release{system_id="minors",member_id="1",release="0.1",postgresql_version="18.6"}', values: 1+0x300}
+      - {series: 'postgres_r_release{system_id="minors",member_id="2",release="0.1",postgresql_version="18.7"}', values: 1+0x300}
       - {series: 'postgres_r_settings_checksum{system_id="sick",member_id="2"}', values: 8+0x300}
       - {series: 'postgres_r_rules_checksum{system_id="sick",member_id="2"}', values: 8+0x300}
       - {series: 'postgres_r_configuration_errors{instance="sound"}', values: 0+0x300}
@@ -92,6 +94,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="PostgresRDown", instance="sick"}', value: 1}
           - {labels: '{alertname="PostgresRReleasesDiffer", system_id="sick"}', value: 1}
+          - {labels: '{alertname="PostgresRReleasesDiffer", system_id="minors"}', value: 1}
           - {labels: '{alertname="PostgresRSettingsDiffer", system_id="sick"}', value: 1}
           - {labels: '{alertname="PostgresRRulesDiffer", system_id="sick"}', value: 1}
           - {labels: '{alertname="PostgresRBadConfiguration", instance="sick"}', value: 1}

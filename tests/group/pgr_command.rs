@@ -183,7 +183,11 @@ fn status_and_report_tell_how_the_members_differ() {
             .unwrap_or_else(|| panic!("{lines:?}: {}", status(&both).1));
         assert!(has_all(pgr(&group, &["status", "-D", "."], &[])));
     };
-    shows(true, &[env!("CARGO_PKG_VERSION"), " %)"]);
+    let sql = "SELECT current_setting('server_version_num')::int4";
+    let number: i32 = group.client(1).query_one(sql, &[]).expect(sql).get(0);
+    let version = format!("{}.{}", number / 10_000, number % 10_000);
+    let versions = format!("{:7}  {version} ", env!("CARGO_PKG_VERSION"));
+    shows(true, &["release  PostgreSQL", &versions, " %)"]);
     assert!(!status(&both).1.contains("note:"), "{}", status(&both).1);
     let (succeeded, text) = status(&group.servers[0].url("postgres"));
     assert!(
@@ -227,6 +231,8 @@ fn status_and_report_tell_how_the_members_differ() {
     let json = pgr(&group, &["status", "--json", &both], &[]).1;
     let part = r#"{"members": [{"member_id": 2, "archiving": "failing", "pending_restart": [], "slots": [{"name": "standby"}]}]}"#;
     assert!(contains(&group, &json, part), "{json}");
+    let part = format!(r#"{{"members": [{{"member_id": 2, "postgresql_version": "{version}"}}]}}"#);
+    assert!(contains(&group, &json, &part), "{json}");
 
     let health = [1, 2].map(|number| Health::of(&group, number));
     let sample = |member: usize, name: &str| {
@@ -249,6 +255,10 @@ fn status_and_report_tell_how_the_members_differ() {
     }
     let page = health[1].get("/status").1;
     assert!(page.contains("<li>member 2 fails to archive"), "{page}");
+    assert!(page.contains(&format!("<td>{version}</td>")), "{page}");
+    let metrics = health[1].get("/metrics").1;
+    let label = format!(",postgresql_version=\"{version}\"}} 1");
+    assert!(metrics.contains(&label), "{metrics}");
 
     let mut client = group.client(2);
     client

@@ -18,7 +18,8 @@ const SERVER: &str = "SELECT to_regproc('postgres_r_version') IS NOT NULL,
         to_regproc('pg_stat_get_replication_failover_slots') IS NOT NULL,
         to_regproc('pg_stat_get_replication_log') IS NOT NULL,
         to_regproc('pg_stat_get_replication_clock') IS NOT NULL,
-        nullif(current_setting('pgr.machine', true), '')
+        nullif(current_setting('pgr.machine', true), ''),
+        substring(current_setting('server_version') FROM '^[0-9.]+')
     FROM pg_stat_archiver";
 
 /// Data of stock PostgreSQL lacks the function until all members run 0.6.0.
@@ -42,6 +43,8 @@ const IS_FULL: &str = "SELECT count(*) >= current_setting('max_connections')::in
 #[derive(Default)]
 pub struct Facts {
     pub release: String,
+    /// Such as "18.7", without what a build has appended.
+    pub postgresql_version: String,
     /// Members that were copied from each other have the same.
     pub system_id: String,
     pub configuration: Configuration,
@@ -174,6 +177,7 @@ impl Facts {
             commit_lead: lead.transpose()?.flatten().and_then(|row| row.number(0)),
             max_absence: absence.transpose()?.flatten().and_then(|row| row.number(0)),
             release: (release.transpose()?).map_or("unknown".into(), |row| row.text(0).into()),
+            postgresql_version: row.text(8).into(),
             system_id: row.text(1).into(),
             configuration: Configuration::ask(server)?,
             is_witness,

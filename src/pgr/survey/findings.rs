@@ -48,6 +48,8 @@ impl Survey {
         found
             .notes
             .extend(difference("their release", &releases, true));
+        let versions = camps(all.iter().map(|(id, f)| (*id, &f.postgresql_version)));
+        (found.notes).extend(difference("their version of PostgreSQL", &versions, true));
         found.add_clocks(&all);
         found.add_commit_times(&all);
         found.add_machines(&all, self.0.len());
@@ -399,6 +401,20 @@ mod tests {
             found.problems,
             ["member 2 keeps more than max_wal_size for the slot s, which nobody reads"]
         );
+    }
+
+    #[test]
+    fn another_version_of_postgresql_is_a_note() {
+        let with = |version: &str| Facts {
+            postgresql_version: version.into(),
+            ..Facts::default()
+        };
+        let found = findings([with("18.6"), with("18.7")]);
+        assert_eq!(
+            found.notes[0],
+            r#"members differ in their version of PostgreSQL: "18.6" on member 1; "18.7" on member 2"#
+        );
+        assert!(found.problems.is_empty());
     }
 
     #[test]

@@ -53,6 +53,7 @@ impl Survey {
         let headings = [
             "member",
             "release",
+            "PostgreSQL",
             "restart",
             "archiving",
             "last backup",
@@ -67,6 +68,7 @@ impl Survey {
             vec![
                 id.to_string(),
                 facts.release.clone(),
+                facts.postgresql_version.clone(),
                 if is_pending { "pending" } else { "no" }.into(),
                 match facts.backlog.map_or(0, |backlog| backlog.files) {
                     0 => archiving,
@@ -96,6 +98,7 @@ impl Survey {
             };
         json!({
             "release": facts.map(|f| &f.release),
+            "postgresql_version": facts.map(|f| &f.postgresql_version),
             "pending_restart": facts.map(|f| &f.configuration.pending_restart),
             "archiving": facts.and_then(|f| f.archiving.name()),
             "archive_backlog": facts.and_then(|f| f.backlog).map(|backlog| backlog.files),
