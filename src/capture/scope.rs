@@ -6,8 +6,9 @@
 use super::{transaction as captured, trigger};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, schema, shmem, transaction};
-use crate::process::left;
+use crate::process::{channel, left};
 use pgr_core::mode::Release;
+use pgr_core::shmem::part::Upkeep;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
@@ -170,6 +171,14 @@ pub fn complete_upgrade() {
 pub fn check_schema_change() -> Result<()> {
     if backend::is_helper() {
         return Err(trigger::refused("change the schema"));
+    }
+    // Every member runs such a function, and none sees which indexes the others have pinned.
+    if backend::is_restricted() && channel::slot().upkeep() == Some(Upkeep::Concurrent) {
+        let message =
+            "cannot change the schema in a function of an index that is built concurrently";
+        return Err(PgError::new("0A000", message)
+            .detail("Every member of the replication group runs that function.")
+            .hint("Change the schema outside of the functions of indexes."));
     }
     left::check_writes()?;
     let (detail, hint) = if !shmem::group().all_run(Release::V0_2) {

@@ -27,6 +27,13 @@ pub fn is_helper() -> bool {
     unsafe { sys::pgr_is_helper }
 }
 
+/// Whether a table owner's code is running under PostgreSQL's restrictions, as in an index build.
+#[must_use]
+pub fn is_restricted() -> bool {
+    // SAFETY: it reads a variable of this process.
+    unsafe { sys::InSecurityRestrictedOperation() }
+}
+
 /// Whether a command could be cancelled here. In the middle of a message from the client it can't.
 #[must_use]
 pub fn can_abort() -> bool {

@@ -257,3 +257,23 @@ fn a_helper_never_reads_a_half_raised_set_of_versions() {
     let log = std::fs::read_to_string(&group.member(2).expect("member").log).expect("a log");
     assert_eq!(log.lines().find(|l| l.contains("non-monotonic")), None);
 }
+
+#[test]
+fn the_function_of_an_index_drops_no_index_during_a_concurrent_build() {
+    support::share_group();
+    let init = "CREATE TABLE t (n int4); INSERT INTO t VALUES (1);
+        CREATE FUNCTION drops() RETURNS void LANGUAGE sql AS 'DROP INDEX IF EXISTS public.other';
+        CREATE FUNCTION calls(n int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql
+            AS 'BEGIN PERFORM public.drops(); RETURN n; END';
+        CREATE INDEX calling ON t (calls(n)); CREATE INDEX other ON t (n)";
+    let group = group("minor-index-function", 3, init);
+    for member in 1..=3 {
+        let mut client = group.client(member);
+        for rebuilt in ["TABLE CONCURRENTLY t", "INDEX CONCURRENTLY calling"] {
+            assert_eq!(outcome(&mut client, &format!("REINDEX {rebuilt}")), "0A000");
+        }
+    }
+    group.execute(2, "DROP INDEX other");
+    group.execute(3, "DROP TABLE t");
+    group.assert_identical();
+}
