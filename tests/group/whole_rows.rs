@@ -13,7 +13,9 @@ CREATE TABLE hashed (a int4, b text); CREATE INDEX ON hashed USING hash (b);
 CREATE TABLE partial (a int4, b text); CREATE UNIQUE INDEX ON partial (a) WHERE b = 'u'; CREATE INDEX ON partial (lower(b));
 CREATE TABLE nullable (a int4 UNIQUE, b text); INSERT INTO nullable SELECT i, 'old' FROM generate_series(-9, -1) i;
 CREATE TABLE maybe (a int4, b text, CONSTRAINT valid NOT NULL a); ALTER TABLE maybe DROP CONSTRAINT valid; INSERT INTO maybe VALUES (NULL, 'old'), (NULL, 'old');
-ALTER TABLE maybe ADD CONSTRAINT later NOT NULL a NOT VALID; CREATE UNIQUE INDEX maybe_a ON maybe (a); ALTER TABLE maybe REPLICA IDENTITY USING INDEX maybe_a;
+ALTER TABLE maybe ADD CONSTRAINT later NOT NULL a NOT VALID; CREATE UNIQUE INDEX maybe_a ON maybe (a);
+-- PostgreSQL 18.7 refuses this identity, but tables of earlier releases have it.
+DO $$ BEGIN ALTER TABLE maybe REPLICA IDENTITY USING INDEX maybe_a; EXCEPTION WHEN object_not_in_prerequisite_state THEN END $$;
 CREATE TABLE listed (a int4, b text) PARTITION BY LIST (b); CREATE TABLE listed_x PARTITION OF listed FOR VALUES IN ('x'); CREATE TABLE listed_r PARTITION OF listed DEFAULT;
 ";
 
