@@ -9,7 +9,8 @@ struct Difference {
     file: PathBuf,
     reason: String,
     /// Lines that are missing (-), come instead (+), or come with numbers that vary (~). Those
-    /// between the lines `(` and `)` come either all or not at all.
+    /// between the lines `(` and `)` come either all or not at all. A line may be given as `=` and
+    /// its checksum.
     lines: String,
 }
 
@@ -28,7 +29,7 @@ impl Differences {
             .flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten())
             .map(|entry| entry.expect("a stored difference").path())
             .filter(|path| path.is_file());
-        let mut stored = BTreeMap::new();
+        let (mut stored, release) = (BTreeMap::new(), support::postgres_version());
         for file in files {
             let text = std::fs::read_to_string(&file).expect("a stored difference");
             let (reason, lines) = (text.strip_prefix("# "))
@@ -39,9 +40,11 @@ impl Differences {
             let difference = Difference {
                 file: file.clone(),
                 reason: reason.to_owned(),
-                lines: lines.to_owned(),
+                lines: lines_for(&release, lines),
             };
-            stored.insert(name.into_owned(), difference);
+            if !difference.lines.is_empty() {
+                stored.insert(name.into_owned(), difference);
+            }
         }
         Differences { folder, stored }
     }
@@ -93,6 +96,18 @@ impl Differences {
     }
 }
 
+/// The lines that hold for a release of PostgreSQL. A line that begins with the number of a release
+/// holds only for that one.
+fn lines_for(release: &str, lines: &str) -> String {
+    let for_release = |line: &str| match line.split_once(' ') {
+        Some((number, rest)) if number.starts_with(|c: char| c.is_ascii_digit()) => {
+            (number == release).then(|| format!("{rest}\n"))
+        }
+        _ => Some(format!("{line}\n")),
+    };
+    lines.lines().filter_map(for_release).collect()
+}
+
 /// The stored lines, with those of their optional blocks that the actual lines have in that place.
 fn choose_variant<'a>(stored: &'a str, actual: &[&str]) -> Vec<&'a str> {
     let (mut lines, mut chosen) = (stored.lines(), Vec::new());
@@ -118,7 +133,7 @@ fn count_same(stored: &[&str], actual: &[&str]) -> usize {
 fn is_same(stored: &str, line: &str) -> bool {
     match (stored.strip_prefix('~'), line.strip_prefix('+')) {
         (Some(stored), Some(line)) => without_numbers(stored) == without_numbers(line),
-        _ => stored == line,
+        _ => stored == line || stored == format!("={:08x}", crc32fast::hash(line.as_bytes())),
     }
 }
 

@@ -199,6 +199,14 @@ pub fn bin_dir() -> PathBuf {
     checkout().join(std::env::var_os("PGR_BINDIR").unwrap_or_else(|| "build/check/bin".into()))
 }
 
+/// The release of PostgreSQL in these programs, such as `18.7`.
+pub fn postgres_version() -> String {
+    let mut pg_config = std::process::Command::new(bin_dir().join("pg_config"));
+    let said = pg_config.arg("--version").output().expect("pg_config runs");
+    let said = String::from_utf8_lossy(&said.stdout);
+    said.split_whitespace().nth(1).expect("a version").into()
+}
+
 const LOCAL_LOCKS: &str = "replication_locks = local\n";
 
 /// Options of a small group with the defaults. Its database is created after it has begun.
