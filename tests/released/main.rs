@@ -1,6 +1,10 @@
 //! Data that earlier releases stored opens, is whole, and goes on as a group. See `README.md`.
 
+mod column_versions;
+mod composites;
 mod counters;
+mod planned_upgrade;
+mod relabelled;
 mod skews;
 mod stamps;
 mod upgrade;
@@ -43,7 +47,7 @@ struct Release {
     configures_group: bool,
     /// Whether it has the database `ids`, with group ids.
     has_group_ids: bool,
-    /// Whether its writers meet the searches of the present release (`skews.rs`).
+    /// Whether its writers lack keys for some searches of the present release (`skews.rs`).
     meets_searches: bool,
     /// Schema changes of its objects. One of them creates the table `later`.
     changes: &'static [&'static str],
@@ -126,6 +130,12 @@ const RELEASE_0_5_0: Release = Release {
     ..RELEASE_0_4_0
 };
 
+const RELEASE_0_6_0: Release = Release {
+    name: "0.6.0",
+    meets_searches: false,
+    ..RELEASE_0_5_0
+};
+
 #[test]
 fn what_0_1_0_stored_opens_and_goes_on() {
     let release = &RELEASE_0_1_0;
@@ -166,6 +176,11 @@ fn what_0_4_0_stored_opens_and_goes_on() {
 #[test]
 fn what_0_5_0_stored_opens_and_goes_on() {
     whole_server_opens_and_goes_on(&RELEASE_0_5_0);
+}
+
+#[test]
+fn what_0_6_0_stored_opens_and_goes_on() {
+    whole_server_opens_and_goes_on(&RELEASE_0_6_0);
 }
 
 fn whole_server_opens_and_goes_on(release: &Release) {

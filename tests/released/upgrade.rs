@@ -3,8 +3,8 @@
 use crate::counters::Counters;
 use crate::skews::{self, Straddlers};
 use crate::{
-    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, Release,
-    creates_later_views, finishes_what_was_open, keeps_group_ids, open, stamps,
+    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0,
+    Release, creates_later_views, finishes_what_was_open, keeps_group_ids, open, stamps,
 };
 use local_group::Server;
 use local_group::group::{query_one, reachable_programs};
@@ -85,6 +85,12 @@ fn a_group_of_0_5_0_is_upgraded_under_load() {
     is_upgraded_under_load(&RELEASE_0_5_0);
 }
 
+#[test]
+#[ignore = "scripts/build-release makes the programs that it needs"]
+fn a_group_of_0_6_0_is_upgraded_under_load() {
+    is_upgraded_under_load(&RELEASE_0_6_0);
+}
+
 /// With members of both releases, the group's settings change only if the earlier one knows them.
 fn configures_or_refuses(group: &TestGroup, release: &Release) {
     let sql = "ALTER SYSTEM SET work_mem = '6MB' FOR GROUP";
@@ -126,11 +132,23 @@ fn members_work_together(group: &TestGroup) {
     }
 }
 
-/// `PGR_RELEASE_BINDIR` has the programs of the release.
+/// The folder with the programs of the release.
+pub fn old_programs() -> PathBuf {
+    let old = std::env::var_os("PGR_RELEASE_BINDIR");
+    old.expect("the programs of the release").into()
+}
+
+/// The present programs. Those of both releases may have to be copied for the account.
+pub fn new_programs(group: &TestGroup) -> PathBuf {
+    let next = group.dir.join("next");
+    std::fs::create_dir(&next).expect("a new folder");
+    let new = reachable_programs(&bin_dir(), &next, &group.servers[0].account);
+    new.unwrap_or_else(|e| panic!("{e}"))
+}
+
 fn is_upgraded_under_load(release: &Release) {
     let (table, who) = release.acknowledged;
-    let old = std::env::var_os("PGR_RELEASE_BINDIR").expect("the programs of the release");
-    let mut group: TestGroup = open(release, &PathBuf::from(old));
+    let mut group = open(release, &old_programs());
     if release.is_whole_server {
         group.execute(
             1,
@@ -142,11 +160,7 @@ fn is_upgraded_under_load(release: &Release) {
     }
     let mut straddlers = None;
     let servers = group.servers.clone();
-    // Both releases may have to be copied for the account.
-    let next = group.dir.join("next");
-    std::fs::create_dir(&next).expect("a new folder");
-    let new = reachable_programs(&bin_dir(), &next, &servers[0].account);
-    let new = new.unwrap_or_else(|e| panic!("{e}"));
+    let new = new_programs(&group);
     let last: Vec<AtomicI32> = (0..WRITERS).map(|_| AtomicI32::new(0)).collect();
     let stop = AtomicBool::new(false);
     let counters = release.never_retries.then(|| Counters::create(&group));
