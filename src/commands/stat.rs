@@ -317,6 +317,28 @@ pub unsafe fn blockers(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     Ok(null())
 }
 
+/// `pg_stat_get_replication_versions()`: one row for each member that has announced its version of
+/// PostgreSQL.
+///
+/// # Safety
+/// `call` must be the call data of this function.
+pub unsafe fn versions(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let Some(mut rows) = unsafe { begin(call) }? else {
+        return Ok(null());
+    };
+    for member in shmem::reports()
+        .members
+        .get()
+        .iter()
+        .filter(|m| m.minor != 0)
+    {
+        let version = format!("{}.{}", sys::PG_VERSION_NUM / 10_000, member.minor);
+        rows.add(&[some(member.id.0), some(version)])?;
+    }
+    Ok(null())
+}
+
 /// `pg_stat_get_replication_loan_uses()`.
 pub fn loan_uses() -> u64 {
     shmem::try_shared().map_or(0, |_| shmem::sessions().counters.loan_uses.load(Relaxed))

@@ -5,8 +5,9 @@
 //! of them was rolled back, and its versions must rise from column to column.
 //!
 //! PostgreSQL takes its position in WAL, but members have different positions. So the total order
-//! counts the versions of a group. It counts on from the founder's position, and more slowly than
-//! any member writes WAL. So PostgreSQL's own rule works again on data that has left the group.
+//! counts the versions of a group. It counts on from the founder's position, in small steps. Only
+//! changes that other members roll back can take it past a member's WAL, which then fills the gap.
+//! So PostgreSQL's own rule works again on data that has left the group.
 //!
 //! The lowest bits say where a version is from:
 //!
@@ -21,6 +22,9 @@ use std::collections::HashMap;
 
 /// The first minor release of PostgreSQL that has versions.
 pub const FIRST_MINOR: u8 = 7;
+
+/// The largest gap that a member fills. It has a larger one only if its data began as no copy.
+pub const FILLER_BYTES_MAX: u64 = 16 << 20;
 
 const STEP: u64 = 4;
 /// How many versions a session gets at once. A statement needs one for each column that it adds to

@@ -72,6 +72,12 @@ extern "C" fn pgr_copy_rows(relation: u32, after: i64) -> sys::Datum {
 }
 
 #[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_versions(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::versions(call) })
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pg_stat_get_replication_blockers(call: sys::FunctionCallInfo) -> sys::Datum {
     // SAFETY: PostgreSQL passes the call.
     boundary(|| unsafe { stat::blockers(call) })

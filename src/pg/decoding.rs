@@ -90,6 +90,12 @@ pub fn flush(lsn: Lsn) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_wal_flush(lsn, e) })
 }
 
+/// Writes empty records until WAL is beyond a position, unless that takes more than `bytes_max`.
+pub fn fill_wal(position: Lsn, bytes_max: u64) -> Result<()> {
+    // SAFETY: writes WAL, except in recovery.
+    guard::call0(|e| unsafe { sys::pgr_shim_fill_wal(position, bytes_max, e) })
+}
+
 /// The end of flushed WAL. Must not be called in recovery.
 #[must_use]
 pub fn flushed() -> Lsn {

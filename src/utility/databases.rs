@@ -12,7 +12,6 @@ use crate::capture::transaction as captured;
 use crate::commands::start_stop;
 use crate::member::collations;
 use crate::member::databases::{self as messages, Change};
-use crate::member::helpers::system_views;
 use crate::pg::background::Background;
 use crate::pg::databases::{self as pg, TEMPLATE0};
 use crate::pg::guard::{self, PgError, Result};
@@ -182,7 +181,7 @@ fn copy_first(
 
 /// Gives a new database the views that `template0` lacks. It exists by now, whatever happens here.
 fn add_views(database: u32) -> Result<()> {
-    if shmem::group().all_run(system_views::NEWEST) {
+    if shmem::group().all_run(Release::CURRENT) {
         backend::without_cancel(|| databases::visit(Background::ViewMakerForOne, database))?;
         fresh::spread(shmem::order().shown());
         backend::forget_cancel();

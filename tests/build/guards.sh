@@ -31,6 +31,7 @@ plant() { session -c "$(guard "$1")" -c "$(guard alive)" -c "SELECT 'the session
 survived() { said '^0$' && said '^the session goes on$'; }
 
 session -c "SELECT postgres_r_version()"
+# shellcheck disable=SC2154  # scripts/lib.sh sets it.
 check "the version names release, patch set and server" said "^Postgres-R [0-9.]+, patch set $(patchset), PostgreSQL $(version_in "$build/check")\$"
 
 plant panic

@@ -77,6 +77,12 @@ check "the older release is taken if only it can be had" falls_back VERSION="$FA
 check "the next build takes it again" falls_back
 check "and asks nobody" without curl
 check "POSTGRES_VERSION=latest refuses it" fails "no source of $name" POSTGRES_VERSION=latest
+check "so does the newer one's number" fails "no source of $name" POSTGRES_VERSION="$UPSTREAM_VERSION"
+check "an unknown number is an error" fails "not for PostgreSQL 17.1" POSTGRES_VERSION=17.1
+echo "$UPSTREAM_VERSION stamp" >"$work/checkout/build/src.stamp"
+check "a checkout that has built the newer one does not go back" fails "no source of $name"
+check "unless it is told to" falls_back POSTGRES_VERSION="$FALLBACK_VERSION"
+rm "$work/checkout/build/src.stamp"
 touch -d '2 hours ago' "$cache"/*.missed
 check "later the newer one is looked for again" fetched ANSWER="$work/$name"
 

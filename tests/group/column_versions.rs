@@ -11,6 +11,7 @@ use support::{TIMEOUT, TestGroup, group, group_with, options};
 const TABLES: &str = "CREATE TYPE pair AS (a int4, b int4);
     CREATE TABLE t (id int4 PRIMARY KEY, p pair); INSERT INTO t VALUES (1, (1, 2));
     CREATE TABLE u (n int4)";
+const WAL: &str = "SELECT (pg_current_wal_insert_lsn() - '0/0')::int8";
 const HIGHEST: &str = "SELECT coalesce(max(substr(o, 11)::int8), 0)
     FROM pg_attribute, unnest(attoptions) o WHERE o LIKE 'pg_attver=%'";
 
@@ -59,8 +60,7 @@ fn change_columns(client: &mut Client, mut last: i64) -> i64 {
 
 /// Stock PostgreSQL could change the columns of this server.
 fn assert_below_wal(client: &mut Client) {
-    let wal = number(client, "SELECT (pg_current_wal_insert_lsn() - '0/0')::int8");
-    assert!(number(client, HIGHEST) < wal);
+    assert!(number(client, HIGHEST) < number(client, WAL));
 }
 
 #[test]
@@ -163,6 +163,27 @@ fn they_rise_on_a_server_that_was_restored_has_left_or_was_upgraded() {
 }
 
 #[test]
+fn the_wal_of_an_idle_member_stays_ahead_of_them() {
+    let group = group("versions-wal", 2, TABLES);
+    if !has_18_7(&group) {
+        return;
+    }
+    with_uneven_wal(&group);
+    // This stands for many thousands of changes that were rolled back.
+    let mut first = group.client(1);
+    let position = number(&mut first, WAL);
+    assert!(number(&mut group.client(2), WAL) < position);
+    let raise = format!(
+        "UPDATE pg_attribute SET attoptions = '{{pg_attver={position}}}'
+        WHERE attrelid = 'u'::regclass AND attnum > 0"
+    );
+    run(&mut first, &raise);
+    change_columns(&mut first, position);
+    group.assert_identical();
+    assert_below_wal(&mut group.client(2));
+}
+
+#[test]
 fn one_round_trip_serves_a_statement_and_none_a_temporary_table() {
     support::share_group();
     let group = group("versions-trips", 2, "");
@@ -246,4 +267,19 @@ fn columns_without_a_version_take_old_values_and_none_of_a_rollback() {
     assert_eq!(all(&mut client), [true, true, false, false]);
     run(&mut client, "ALTER TYPE pair ALTER ATTRIBUTE a TYPE int4");
     assert_eq!(all(&mut client), [false; 4]);
+}
+
+#[test]
+fn a_server_without_versions_begins_no_group_on_data_that_has_them() {
+    let group = group("versions-downgrade", 1, TABLES);
+    let mut client = group.client(1);
+    run(&mut client, "ALTER DATABASE app STOP REPLICATION");
+    let later = "UPDATE pg_attribute SET attoptions = '{pg_attver=8}' WHERE attrelid = 'u'::regclass AND attnum > 0";
+    run(&mut client, later);
+    let started = client.batch_execute("ALTER DATABASE app START REPLICATION IN GROUP again");
+    let refusal = started
+        .err()
+        .and_then(|e| Some(e.code()?.code().to_owned()));
+    let is_older = support::postgres_version() == "18.6";
+    assert_eq!(refusal.as_deref(), is_older.then_some("55000"));
 }

@@ -186,6 +186,10 @@ fn status_and_report_tell_how_the_members_differ() {
     let sql = "SELECT current_setting('server_version_num')::int4";
     let number: i32 = group.client(1).query_one(sql, &[]).expect(sql).get(0);
     let version = format!("{}.{}", number / 10_000, number % 10_000);
+    let announced = format!(
+        "SELECT count(*) FROM pg_stat_get_replication_versions() WHERE postgresql_version = '{version}'"
+    );
+    group.await_value(&group.servers[0], &announced, group.servers.len() as i64);
     let versions = format!("{:7}  {version} ", env!("CARGO_PKG_VERSION"));
     shows(true, &["release  PostgreSQL", &versions, " %)"]);
     assert!(!status(&both).1.contains("note:"), "{}", status(&both).1);

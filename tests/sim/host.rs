@@ -243,7 +243,7 @@ impl Server {
             | Effect::Findings(..)
             | Effect::AbortIdle(_)
             | Effect::DroppedForRoom(_)
-            | Effect::HasColumnVersions
+            | Effect::HasColumnVersions(_)
             | Effect::Swap(..)
             | Effect::Transfer(..)
             | Effect::Stalled(_)

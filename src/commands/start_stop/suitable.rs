@@ -30,6 +30,14 @@ const PREPARED: Obstacle = Obstacle {
 
 const OBSTACLES: &[Obstacle] = &[
     Obstacle {
+        query: c"SELECT 'relation ' || attrelid::regclass FROM pg_attribute, unnest(attoptions) o \
+            WHERE current_setting('server_version_num')::int4 < 180007 AND o LIKE 'pg_attver=%'",
+        code: "55000",
+        message: "this database has columns that PostgreSQL 18.7 or later has made",
+        reason: "This server has an earlier release. A later one could not read the values that it writes.",
+        hint: "Start the server with programs that are based on PostgreSQL 18.7.",
+    },
+    Obstacle {
         query: c"SELECT 'table ' || c.oid::regclass FROM pg_class c JOIN pg_am a ON a.oid = c.relam \
             WHERE a.amtype = 't' AND a.amhandler <> 'heap_tableam_handler'::regproc AND c.relpersistence = 'p'",
         code: "0A000",

@@ -401,8 +401,8 @@ pub enum Effect {
     /// The group has dropped these fragments of this member, because a member had no room for them.
     /// This comes before any answer that says so.
     DroppedForRoom(FragmentsOf),
-    /// Columns get versions from here on.
-    HasColumnVersions,
+    /// Columns get versions, and the group has handed them out up to this one.
+    HasColumnVersions(u64),
     /// The directory of locks has changed, after this GID.
     Directory(Box<Directory>, Gid),
     /// A changeset has passed in a group that locks across members.
@@ -656,6 +656,8 @@ pub struct MemberStats {
     pub info: MemberInfo,
     /// Whether it applies changesets.
     pub role: Role,
+    /// The minor release of PostgreSQL that it has last announced; 0 if none.
+    pub minor: u8,
     /// Last GID that is visible there, as last reported.
     pub last_committed: Gid,
     /// Last GID in its flushed WAL, as last reported.

@@ -9,7 +9,7 @@ use super::event::{Effect, Outcome};
 use super::in_flight::{Auxiliary, WorkerTicket};
 use super::message;
 use super::step::Coordinator;
-use crate::column_version::FIRST_MINOR;
+use crate::column_version::{Counter, FIRST_MINOR};
 use crate::group_state::GroupState;
 use crate::mode::Release;
 
@@ -35,12 +35,12 @@ impl Coordinator {
         }
     }
 
-    /// Called when the state of the order may have got versions of columns. Sessions learn of that
-    /// before any later changeset is applied.
+    /// Called when the state of the order may have got versions of columns, or more of them.
+    /// Sessions learn of that before any later changeset is applied.
     pub(super) fn follow_column_versions(&mut self, out: &mut Vec<Effect>) {
-        if self.replicated.column_versions.is_some() {
+        if let Some(Counter(last)) = self.replicated.column_versions {
             match check_minor(self.config.minor) {
-                Ok(()) => out.push(Effect::HasColumnVersions),
+                Ok(()) => out.push(Effect::HasColumnVersions(last)),
                 Err(reason) => self.fail(reason, out),
             }
         }
@@ -70,6 +70,7 @@ impl Coordinator {
     ) {
         let counter = self.replicated.column_versions.as_mut();
         let first = counter.map(|counter| counter.take(highest));
+        self.follow_column_versions(out);
         if let Some(Auxiliary::ColumnVersions(ticket)) = own {
             let given = |first| Outcome::ColumnVersions { first };
             self.verdict(Some(ticket), first.map_or(Outcome::NotPrimary, given), out);

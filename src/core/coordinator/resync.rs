@@ -174,6 +174,7 @@ mod tests {
                 voter: true,
             },
             role: *role,
+            minor: 0,
             last_committed: Gid(if *role == Applies { 7 } else { 6 }),
             flushed: Gid::ZERO,
             horizon: Gid::ZERO,

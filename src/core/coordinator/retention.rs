@@ -263,6 +263,7 @@ mod tests {
                 voter: true,
             },
             role,
+            minor: 0,
             last_committed: Gid(committed),
             flushed: Gid::ZERO,
             horizon: Gid::ZERO,

@@ -207,6 +207,7 @@ impl Coordinator {
                     MemberStats {
                         info: m.clone(),
                         role: entry(m).role,
+                        minor: entry(m).minor,
                         last_committed: committed,
                         flushed,
                         horizon,

@@ -237,6 +237,7 @@ impl Supervisor {
             } else {
                 self.monitor.role(info.id)
             },
+            minor: 0,
             last_committed: Gid::ZERO,
             flushed: Gid::ZERO,
             address: info.address.clone(),
@@ -305,6 +306,7 @@ impl Supervisor {
                 connected,
                 is_passive: m.role != Role::Applies,
                 is_adrift: self.monitor.is_adrift(m.info.id, at.now),
+                minor: m.minor,
                 last_committed,
                 flushed,
                 ..self.row(&m.info)

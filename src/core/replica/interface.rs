@@ -189,7 +189,7 @@ pub enum Effect {
     /// See [`coordinator::Effect::DroppedForRoom`].
     DroppedForRoom(FragmentsOf),
     /// See [`coordinator::Effect::HasColumnVersions`].
-    HasColumnVersions,
+    HasColumnVersions(u64),
     /// A SERIALIZABLE transaction has searched this relation; see
     /// [`coordinator::Effect::Searched`].
     Searched(u32, Detail),

@@ -222,7 +222,7 @@ impl<S: Server> Replica<S> {
             Core::Swap(seq, from, content) => Effect::Swap(seq, from, content),
             Core::CatalogsChange { gid, logins } => Effect::CatalogsChange(gid, logins),
             Core::DroppedForRoom(of) => Effect::DroppedForRoom(of),
-            Core::HasColumnVersions => Effect::HasColumnVersions,
+            Core::HasColumnVersions(last) => Effect::HasColumnVersions(last),
             Core::Fail(reason, cure) => Effect::Fail(reason, cure),
         };
         out.push(effect);

@@ -104,6 +104,8 @@ pub struct MemberRow {
     pub is_adrift: bool,
     /// What it has last said that it is meant to be.
     pub role: MemberRole,
+    /// The minor release of PostgreSQL that it has last announced; 0 if none.
+    pub minor: u8,
     /// Last committed GID that it reported.
     pub last_committed: Gid,
     /// Last flushed GID that it reported.
@@ -151,7 +153,8 @@ impl MemberTable {
                     | u64::from(row.connected) << 17
                     | u64::from(row.is_passive) << 18
                     | u64::from(row.is_adrift) << 19
-                    | (row.role as u64) << 24,
+                    | (row.role as u64) << 24
+                    | u64::from(row.minor) << 32,
             );
             words.push(row.last_committed.0);
             words.push(row.flushed.0);
@@ -183,6 +186,7 @@ impl MemberTable {
                 is_passive: w[0] & 1 << 18 != 0,
                 is_adrift: w[0] & 1 << 19 != 0,
                 role: MemberRole::from_u8((w[0] >> 24) as u8).unwrap_or_default(),
+                minor: (w[0] >> 32) as u8,
                 last_committed: Gid(w[1]),
                 flushed: Gid(w[2]),
                 address: unpack(&w[3..]),
@@ -275,6 +279,7 @@ mod tests {
             is_passive: i.is_multiple_of(5),
             is_adrift: i.is_multiple_of(7),
             role: MemberRole::from_u8(i as u8 % 3).unwrap(),
+            minor: i as u8,
             last_committed: Gid(i.into()),
             flushed: Gid(7),
             address: format!("127.0.0.1:{i}"),

@@ -15,9 +15,6 @@ use pgr_core::mode::Release;
 use std::ffi::{CStr, CString, c_int};
 use std::sync::atomic::Ordering;
 
-/// The last release that has added views or functions.
-pub const NEWEST: Release = Release::V0_6;
-
 /// Ticks before the process is started again, because it may have failed. They double each time.
 const PAUSE_TICKS: u32 = 50;
 const PAUSE_TICKS_MAX: u32 = 36_000;
@@ -149,7 +146,14 @@ struct Function {
 }
 
 /// All but `postgres_r_test_guard`, which only tests call.
-const FUNCTIONS: [Function; 21] = [
+const FUNCTIONS: [Function; 22] = [
+    Function {
+        name: "pg_stat_get_replication_versions",
+        arguments: "",
+        rest: "RETURNS TABLE (member_id int4, postgresql_version text)
+            VOLATILE PARALLEL RESTRICTED ROWS 5",
+        since: Release::V0_7,
+    },
     // Every release has its code. Groups that began on stock data have lived without it, and an
     // earlier `since` would hold up their schema changes during an upgrade.
     Function {
@@ -349,7 +353,7 @@ fn tell_index_oids() -> Result<()> {
 
 /// Gives the database of this process all functions and views.
 pub fn create_all() -> Result<()> {
-    add_functions(NEWEST)?;
+    add_functions(Release::CURRENT)?;
     for view in &VIEWS {
         query::system(view.create)?;
         query::system(&view.grant())?;
@@ -462,7 +466,7 @@ pub fn look() -> Result<()> {
     let flag = &shmem::server().lacks_views;
     flag.store(lacks(Release::V0_1)?.into(), Ordering::SeqCst);
     let flag = &shmem::server().lacks_newer_views;
-    flag.store(lacks(NEWEST)?.into(), Ordering::SeqCst);
+    flag.store(lacks(Release::CURRENT)?.into(), Ordering::SeqCst);
     let flag = &shmem::server().lacks_initial_privileges;
     flag.store(lacks_privileges()?.into(), Ordering::SeqCst);
     Ok(())
@@ -517,7 +521,7 @@ pub fn main_for_one() -> Result<()> {
     transaction::begin()?;
     match databases::is_replicated(database) {
         true => create_all()?,
-        false => add_functions(NEWEST)?,
+        false => add_functions(Release::CURRENT)?,
     }
     transaction::commit()
 }
@@ -526,14 +530,15 @@ fn is_due() -> bool {
     let server = shmem::server();
     (server.lacks_views.load(Ordering::SeqCst) == 1
         || server.lacks_initial_privileges.load(Ordering::SeqCst) == 1
-        || server.lacks_newer_views.load(Ordering::SeqCst) == 1 && oldest_release() == NEWEST)
+        || server.lacks_newer_views.load(Ordering::SeqCst) == 1
+            && oldest_release() == Release::CURRENT)
         && server.makes_views.load(Ordering::SeqCst) == 0
         && shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1
         && shmem::group().all_run(Release::V0_2)
 }
 
 fn oldest_release() -> Release {
-    Release::of(shmem::group().features()).min(NEWEST)
+    Release::of(shmem::group().features())
 }
 
 /// Creates what the database of this process lacks.
@@ -596,12 +601,12 @@ pub fn main() -> Result<()> {
     }
     transaction::before_exit(ended)?;
     // A group that still lacks the first views has only one database.
-    if release == NEWEST && server.lacks_views.load(Ordering::SeqCst) == 0 {
+    if release == Release::CURRENT && server.lacks_views.load(Ordering::SeqCst) == 0 {
         complete_others(database)?;
     }
     complete(release)?;
     settled();
-    if release == NEWEST {
+    if release == Release::CURRENT {
         shmem::server().lacks_newer_views.store(0, Ordering::SeqCst);
     }
     if lacks_privileges()? {

@@ -7,7 +7,7 @@ use crate::member::resync::transfers::TransferEnd;
 use crate::member::{cancels, collations, subscription};
 use crate::pg::background::Background;
 use crate::pg::victim::{self, Cause, Local};
-use crate::pg::{elog, resync, shmem, sys};
+use crate::pg::{decoding, elog, resync, shmem, sys};
 use crate::process::announce::announce;
 use crate::process::wait::{self, Topic};
 use crate::process::{databases, disks, singleton, starting};
@@ -15,6 +15,7 @@ use bytes::Bytes;
 use pgr_core::certifier::pins;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::codec::Codec;
+use pgr_core::column_version::FILLER_BYTES_MAX;
 use pgr_core::coordinator::Outcome;
 use pgr_core::datadir::resync_files;
 use pgr_core::gcs::{MemberInfo, View};
@@ -61,7 +62,7 @@ impl PgHost {
                 let slot = self.shared.slot(SlotNo(of.worker));
                 slot.no_room_ticket.store(of.ticket, Ordering::SeqCst);
             }
-            Effect::HasColumnVersions => shmem::group().set_column_versions(true),
+            Effect::HasColumnVersions(last) => self.has_column_versions(last),
             Effect::Late((worker, ticket)) => {
                 let slot = self.shared.slot(SlotNo(worker));
                 slot.late_ticket.store(ticket, Ordering::SeqCst);
@@ -103,6 +104,15 @@ impl PgHost {
                 let news = "this server takes no further part in its replication group";
                 elog::log(sys::WARNING, &format!("{news}: {reason}"));
             }
+        }
+    }
+
+    fn has_column_versions(&mut self, last: u64) {
+        shmem::group().set_column_versions(true);
+        if self.has_data
+            && let Err(error) = decoding::fill_wal(last, FILLER_BYTES_MAX)
+        {
+            self.broken = Some(format!("could not write WAL: {error}"));
         }
     }
 

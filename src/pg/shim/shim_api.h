@@ -998,6 +998,7 @@ extern int	pgr_shim_update_stored_slot(Oid tag, const char *name, const char *va
 extern int	pgr_shim_delete_stored_slot(Oid tag, const char *name, ErrorData **edata);
 
 /* shim_slot_wal.c */
+extern int	pgr_shim_fill_wal(XLogRecPtr position, uint64 bytes_max, ErrorData **edata);
 typedef enum PgrRecordKind
 {
 	RECORD_OTHER,

@@ -164,3 +164,24 @@ pgr_shim_close_wal(XLogReaderState *reader)
 	pfree(reader->private_data);
 	XLogReaderFree(reader);
 }
+
+static void
+fill_wal(XLogRecPtr position, uint64 bytes_max)
+{
+	static const char zeros[1024];
+
+	if (RecoveryInProgress() || GetXLogInsertRecPtr() + bytes_max < position)
+		return;
+	while (GetXLogInsertRecPtr() <= position)
+	{
+		XLogBeginInsert();
+		XLogRegisterData(zeros, sizeof(zeros));
+		(void) XLogInsert(RM_XLOG_ID, XLOG_NOOP);
+	}
+}
+
+int
+pgr_shim_fill_wal(XLogRecPtr position, uint64 bytes_max, ErrorData **edata)
+{
+	GUARD(fill_wal(position, bytes_max));
+}

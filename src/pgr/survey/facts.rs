@@ -7,7 +7,8 @@ use super::disk::Disk;
 use super::secrets::Secrets;
 use crate::report::Report;
 use crate::target::Answer;
-use local_group::libpq::{Connection, Result};
+use local_group::libpq::{Connection, Result, Row};
+use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const SERVER: &str = "SELECT to_regproc('postgres_r_version') IS NOT NULL,
@@ -19,11 +20,14 @@ const SERVER: &str = "SELECT to_regproc('postgres_r_version') IS NOT NULL,
         to_regproc('pg_stat_get_replication_log') IS NOT NULL,
         to_regproc('pg_stat_get_replication_clock') IS NOT NULL,
         nullif(current_setting('pgr.machine', true), ''),
-        substring(current_setting('server_version') FROM '^[0-9.]+')
+        substring(current_setting('server_version') FROM '^[0-9.]+'),
+        to_regproc('pg_stat_get_replication_versions') IS NOT NULL
     FROM pg_stat_archiver";
 
 /// Data of stock PostgreSQL lacks the function until all members run 0.6.0.
 const RELEASE: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([^,]*)')";
+
+const VERSIONS: &str = "SELECT * FROM pg_stat_get_replication_versions()";
 
 /// WAL counts as `extended` when it is beyond `max_wal_size`.
 const SLOTS: &str = "SELECT slot_name, invalidation_reason IS NOT NULL, NOT active AND wal_status IN ('extended', 'unreserved')
@@ -45,6 +49,8 @@ pub struct Facts {
     pub release: String,
     /// Such as "18.7", without what a build has appended.
     pub postgresql_version: String,
+    /// The same of all members, as far as they have told this one. Witnesses let nobody ask them.
+    pub announced: BTreeMap<u16, Option<String>>,
     /// Members that were copied from each other have the same.
     pub system_id: String,
     pub configuration: Configuration,
@@ -146,11 +152,18 @@ pub struct Slot {
 impl Facts {
     /// `report` is that of the same server.
     pub fn ask(server: &mut Connection, report: &Report) -> Answer<Facts> {
-        Facts::query(server, report.state == "witness").map_err(|e| e.to_string())
+        Facts::query(server, report).map_err(|e| e.to_string())
     }
 
-    fn query(server: &mut Connection, is_witness: bool) -> Result<Facts> {
+    fn query(server: &mut Connection, report: &Report) -> Result<Facts> {
+        let is_witness = report.state == "witness";
         let row = server.query_one(SERVER)?;
+        let mut announced = BTreeMap::from_iter(report.members.iter().map(|m| (m.id, None)));
+        if row.is_true(9) {
+            let rows = server.query(VERSIONS)?;
+            let version = |row: &Row| Some((row.number(0)?, Some(row.text(1).into())));
+            announced.extend(rows.iter().filter_map(version));
+        }
         let slots = server.query(SLOTS)?.into_iter().map(|row| Slot {
             name: row.text(0).into(),
             is_lost: row.is_true(1),
@@ -178,6 +191,7 @@ impl Facts {
             max_absence: absence.transpose()?.flatten().and_then(|row| row.number(0)),
             release: (release.transpose()?).map_or("unknown".into(), |row| row.text(0).into()),
             postgresql_version: row.text(8).into(),
+            announced,
             system_id: row.text(1).into(),
             configuration: Configuration::ask(server)?,
             is_witness,

@@ -48,8 +48,19 @@ impl Survey {
         found
             .notes
             .extend(difference("their release", &releases, true));
-        let versions = camps(all.iter().map(|(id, f)| (*id, &f.postgresql_version)));
-        (found.notes).extend(difference("their version of PostgreSQL", &versions, true));
+        let versions = self.versions();
+        let known = camps(
+            versions
+                .iter()
+                .filter_map(|(id, version)| Some((*id, (*version)?))),
+        );
+        (found.notes).extend(difference("their version of PostgreSQL", &known, true));
+        let unknown = versions
+            .iter()
+            .filter(|(id, version)| version.is_none() && !self.0.contains_key(id));
+        (found.notes).extend(unknown.map(|(id, _)| {
+            format!("member {id} has not told its version of PostgreSQL, which members do when all run release 0.7.0")
+        }));
         found.add_clocks(&all);
         found.add_commit_times(&all);
         found.add_machines(&all, self.0.len());
@@ -415,6 +426,22 @@ mod tests {
             r#"members differ in their version of PostgreSQL: "18.6" on member 1; "18.7" on member 2"#
         );
         assert!(found.problems.is_empty());
+    }
+
+    #[test]
+    fn so_is_that_of_a_member_which_was_not_asked() {
+        let note = |witness: Option<&str>| {
+            let facts = || Facts {
+                postgresql_version: "18.7".into(),
+                announced: [(1, None), (3, witness.map(String::from))].into(),
+                ..Facts::default()
+            };
+            let notes = findings([facts(), facts()]).notes;
+            notes.into_iter().find(|note| note.contains("PostgreSQL"))
+        };
+        assert_eq!(note(Some("18.7")), None);
+        assert!(note(Some("18.6")).is_some_and(|note| note.ends_with(r#""18.6" on member 3"#)));
+        assert!(note(None).is_some_and(|note| note.starts_with("member 3 has not told")));
     }
 
     #[test]

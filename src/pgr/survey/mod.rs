@@ -48,6 +48,17 @@ impl Survey {
         (self.0.iter()).filter_map(|(id, facts)| Some((*id, facts.as_ref().ok()?)))
     }
 
+    /// Each member's version of PostgreSQL: by its own answer, or else as another one knows it.
+    fn versions(&self) -> BTreeMap<u16, Option<&String>> {
+        let mut all = BTreeMap::new();
+        for (id, version) in self.answers().flat_map(|(_, facts)| &facts.announced) {
+            let known: &mut Option<&String> = all.entry(*id).or_default();
+            *known = known.or(version.as_ref());
+        }
+        all.extend((self.answers()).map(|(id, facts)| (id, Some(&facts.postgresql_version))));
+        all
+    }
+
     /// The members that have answered as cells of a table. The first row has the headings.
     pub fn table(&self) -> Vec<Vec<String>> {
         let headings = [
@@ -98,7 +109,7 @@ impl Survey {
             };
         json!({
             "release": facts.map(|f| &f.release),
-            "postgresql_version": facts.map(|f| &f.postgresql_version),
+            "postgresql_version": self.versions().get(&id),
             "pending_restart": facts.map(|f| &f.configuration.pending_restart),
             "archiving": facts.and_then(|f| f.archiving.name()),
             "archive_backlog": facts.and_then(|f| f.backlog).map(|backlog| backlog.files),

@@ -44,7 +44,7 @@ fn other_has(b: &mut Bench, minor: u8) {
 }
 
 fn has_versions(b: &Bench) -> bool {
-    let is_told = (b.effects.iter()).any(|effect| matches!(effect, Effect::HasColumnVersions));
+    let is_told = (b.effects.iter()).any(|effect| matches!(effect, Effect::HasColumnVersions(_)));
     assert_eq!(is_told, b.core.replicated.column_versions.is_some());
     is_told
 }
