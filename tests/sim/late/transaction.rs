@@ -139,7 +139,7 @@ impl Transaction {
         let is_named_after = |gid| member.memory.stamps().are_all_named_after(gid);
         let is_named = match member.plant {
             _ if table != INVERTED => true,
-            Plant::SearchesNarrowBesideOldMembers => member.release == Release::CURRENT,
+            Plant::SearchesNarrowBesideOldMembers => member.release == Release::V0_6,
             Plant::OldSnapshotsNarrow => is_named_after(member.last_gid()),
             _ => is_named_after(self.bounds.low),
         };
@@ -178,7 +178,7 @@ impl Transaction {
         let own = KeyHash::new(relation, What::Row).add(row).finish();
         let own = key(own, LockMode::Update, KEY_CHECK_FROM_LOCK, self.bounds.low);
         self.keys.push(own);
-        if relation != INVERTED || member.release == Release::CURRENT {
+        if relation != INVERTED || member.release == Release::V0_6 {
             (self.keys).push(key(entry(relation, index, row), ENTRY, 0, now));
         }
     }

@@ -146,7 +146,7 @@ impl World {
 
     fn fault(&mut self, at: usize) {
         match self.rng.below(10) {
-            _ if self.members[at].release != Release::CURRENT => self.restart(at),
+            _ if self.members[at].release != Release::V0_6 => self.restart(at),
             0..=3 if self.plant == Plant::RestartKeepsTheToken => {
                 let memory = Memory::new();
                 memory.stamps().set_needed(self.members[at].token() != 0);
@@ -188,7 +188,7 @@ impl World {
         }
         let (me, incarnation) = old.core.identity();
         let id = (me, Incarnation(incarnation.0 + 1));
-        let software = (Release::CURRENT, self.setup);
+        let software = (Release::V0_6, self.setup);
         *old = Member::start(id, software, checkpoints, visible, self.plant);
     }
 
@@ -201,7 +201,7 @@ impl World {
         for _ in 0..self.rng.below(4) {
             self.deliver(at);
         }
-        let may_update = self.members.iter().all(|m| m.release == Release::CURRENT);
+        let may_update = self.members.iter().all(|m| m.release == Release::V0_6);
         let member = &mut self.members[at];
         if !member.is_online() && member.seq == self.log.len() as u64 {
             member.gcs(gcs::Event::CaughtUp);
@@ -521,7 +521,7 @@ impl World {
             _ => (rng.between(2, 3), 0),
         };
         // Some outlast the restart of the last old member, and what follows it.
-        let is_mixed = self.members.iter().any(|m| m.release != Release::CURRENT);
+        let is_mixed = self.members.iter().any(|m| m.release != Release::V0_6);
         let long = if is_mixed { 50 } else { 0 };
         let mut steps = VecDeque::from(vec![Step::Pause; rng.pick(&[0, 0, long, 12])]);
         for nth in 0..reads + writes {
