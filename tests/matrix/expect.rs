@@ -23,9 +23,13 @@ pub struct Expectations {
 impl Expectations {
     /// Reads them.
     pub fn read() -> Expectations {
+        let mut fails = lines(include_str!("fails.txt"), false);
+        if support::postgres_version() == "18.6" {
+            fails.extend(lines(include_str!("fails-18.6.txt"), false));
+        }
         Expectations {
             refused: lines(include_str!("refused.txt"), true),
-            fails: lines(include_str!("fails.txt"), false),
+            fails,
         }
     }
 
