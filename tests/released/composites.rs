@@ -36,12 +36,15 @@ const IS_WHOLE: &str = "one = pair_of(id) AND many = ARRAY[pair_of(id)] AND nest
     AND given = pair_of(7) AND (one).b = 'b' || id";
 
 /// Their number has no factor in common with that of the members, so each comes to each member.
+///
+/// A member of 0.6.0 takes its rows for wrong if their type changes while it compares them. The
+/// locks on the tables keep the two apart, as `docs/upgrades.md` advises.
 const CHANGES: [&str; 7] = [
     "CREATE TABLE made AS SELECT id, one, nested FROM kept ORDER BY id DESC LIMIT 20",
     "ALTER TABLE kept ADD extra int4 DEFAULT 5, ADD missing pair DEFAULT pair_of(5)",
-    "ALTER TYPE pair ADD ATTRIBUTE c int8",
+    "BEGIN; LOCK kept, keyed, claimed, keyless, made; ALTER TYPE pair ADD ATTRIBUTE c int8; COMMIT",
     "ALTER TABLE kept ALTER extra TYPE int8 USING extra + (missing).a",
-    "ALTER TYPE pair DROP ATTRIBUTE c",
+    "BEGIN; LOCK kept, keyed, claimed, keyless, made; ALTER TYPE pair DROP ATTRIBUTE c; COMMIT",
     "ALTER TABLE made ADD PRIMARY KEY (one), ALTER nested TYPE pair USING (nested).one",
     "ALTER TABLE kept DROP extra, DROP missing; DROP TABLE made",
 ];
