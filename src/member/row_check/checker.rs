@@ -191,11 +191,25 @@ fn read_as_of(gid: Gid, piece: &Piece) -> Result<Read> {
     // A rewrite that is committed later would hide the rows.
     let is_free = locks::take_if_free(piece.relation, sys::AccessShareLock as i32)?;
     let in_time = release(&shmem::chores().checks.question, gid);
-    let read = match is_free && in_time {
-        true if piece.is_by_pages => pages::read(piece, snapshot)?,
-        true => digest::read(piece)?,
-        false => Read::without_rows(piece, UNKNOWN),
+    if !(is_free && in_time) {
+        transaction::commit()?;
+        return Ok(Read::without_rows(piece, UNKNOWN));
+    }
+    let types = digest::type_state(piece.relation)?;
+    if types.is_some() {
+        latch::stop_point(c"replication-check-after-types");
+    }
+    let mut read = match piece.is_by_pages {
+        true => pages::read(piece, snapshot)?,
+        false => digest::read(piece)?,
     };
     transaction::commit()?;
+    if types.is_some() {
+        transaction::begin()?;
+        if digest::type_state(piece.relation)? != types {
+            read = Read::without_rows(piece, UNKNOWN);
+        }
+        transaction::commit()?;
+    }
     Ok(read)
 }

@@ -182,6 +182,25 @@ pub(super) fn row_hash(relation: u32) -> Result<(String, bool)> {
     Ok((hash, has_oids))
 }
 
+/// The state of the composite types and enums in a table's rows, as of the transaction's snapshot.
+/// `None` if there are none.
+///
+/// PostgreSQL prints a value by the newest attributes and labels of its type, and a change of these
+/// waits for no lock on the table. So a digest counts only if a later snapshot has the same state.
+pub(super) fn type_state(relation: u32) -> Result<Option<String>> {
+    query::first(&format!(
+        "WITH RECURSIVE used (oid) AS (
+             SELECT atttypid FROM pg_attribute WHERE attrelid = {relation} AND attnum > 0
+             UNION SELECT part FROM used JOIN pg_type y USING (oid), LATERAL (
+                 SELECT unnest(ARRAY[y.typbasetype, y.typelem])
+                 UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = y.typrelid AND attnum > 0
+                 UNION ALL SELECT rngsubtype FROM pg_range WHERE y.oid IN (rngtypid, rngmultitypid)) p (part))
+         SELECT string_agg(state, ' ' ORDER BY state) FROM used JOIN pg_type y USING (oid), LATERAL (
+             SELECT ROW(attrelid, attnum, xmin)::text FROM pg_attribute WHERE attrelid = y.typrelid
+             UNION ALL SELECT ROW(e.oid, e.xmin)::text FROM pg_enum e WHERE enumtypid = y.oid) s (state)"
+    ))
+}
+
 /// Reads a piece with the snapshot of the current transaction, which has locked the table.
 pub(super) fn read(piece: &Piece) -> Result<Read> {
     let relation = piece.relation;

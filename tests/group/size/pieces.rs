@@ -214,22 +214,34 @@ fn a_unique_constraint_without_nulls_serves_as_a_key() {
 /// Runs `sql` while member 3 has read only the first pages of the table, and the others all.
 /// Returns the logs of all members, once they have found the table equal.
 fn compare_by_pages_beside(name: &str, sql: &str) -> String {
-    const POINT: &str = "'replication-check-between-pages'";
-    let group = group_of(name, 3, KEYLESS);
+    let stop = ("'replication-check-between-pages'", false);
+    compare_beside(name, KEYLESS, stop, sql)
+}
+
+/// Runs `sql` while member 3 stands at a stop point, with or without a snapshot, and the others
+/// have read the table.
+fn compare_beside(
+    name: &str,
+    init: &str,
+    (point, has_snapshot): (&str, bool),
+    sql: &str,
+) -> String {
+    let group = group_of(name, 3, init);
     group.execute(1, "ALTER DATABASE app SET LEADER NUMBER 1");
     group.execute(1, "VACUUM ANALYZE t");
     group.execute(
         3,
-        &format!("SELECT injection_points_attach({POINT}, 'wait')"),
+        &format!("SELECT injection_points_attach({point}, 'wait')"),
     );
     set_interval(&group, "1s");
-    let checkers = "SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_xmin IS NULL";
-    let waits = format!("{checkers} AND wait_event = {POINT}");
+    let checkers =
+        "SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE (backend_xmin IS NOT NULL)";
+    let waits = format!("{checkers} = {has_snapshot} AND wait_event = {point}");
     group.await_own(group.member(3).expect("member"), &waits, 1);
     set_interval(&group, "1h");
     group.wait_in_step(TIMEOUT).expect("in step");
     let rests = format!(
-        "{checkers} AND backend_type = 'replication comparison' AND wait_event = 'ReplicationHelperMain'"
+        "{checkers} = false AND backend_type = 'replication comparison' AND wait_event = 'ReplicationHelperMain'"
     );
     for number in [1, 2] {
         group.await_own(group.member(number).expect("member"), &rests, 1);
@@ -237,7 +249,7 @@ fn compare_by_pages_beside(name: &str, sql: &str) -> String {
     group.execute(1, sql);
     group.wait_in_step(TIMEOUT).expect("in step");
     let go_on =
-        format!("SELECT injection_points_detach({POINT}), injection_points_wakeup({POINT})");
+        format!("SELECT injection_points_detach({point}), injection_points_wakeup({point})");
     group.execute(3, &go_on);
     for member in group.running() {
         await_results(&group, member.number, "was_equal", 1);
@@ -257,6 +269,28 @@ fn a_row_that_goes_between_two_snapshots_is_no_difference() {
     let logs = compare_by_pages_beside("size-pages-shrink", "DELETE FROM t WHERE id = 19999");
     assert!(logs.contains(ONE_SNAPSHOT), "{logs}");
     assert!(!logs.contains("rows of table public.t differ"), "{logs}");
+}
+
+/// The enum lies in a composite type, an array, a domain and another composite type.
+const NESTED: &str = "CREATE EXTENSION injection_points; CREATE TYPE side AS ENUM ('left');
+    CREATE TYPE part AS (s side); CREATE DOMAIN parts AS part[]; CREATE TYPE whole AS (p parts);
+    CREATE TABLE t (id int4 PRIMARY KEY, w whole);
+    INSERT INTO t VALUES (1, ROW(ARRAY[ROW('left')::part]))";
+
+fn assert_no_difference_beside(name: &str, sql: &str) {
+    let stop = ("'replication-check-after-types'", true);
+    let logs = compare_beside(name, NESTED, stop, sql);
+    assert!(!logs.contains("rows of table public.t differ"), "{logs}");
+}
+
+#[test]
+fn an_attribute_that_is_added_during_a_comparison_is_no_difference() {
+    assert_no_difference_beside("size-attribute", "ALTER TYPE part ADD ATTRIBUTE n int4");
+}
+
+#[test]
+fn a_label_that_is_renamed_during_a_comparison_is_no_difference() {
+    assert_no_difference_beside("size-label", "ALTER TYPE side RENAME VALUE 'left' TO 'l'");
 }
 
 #[test]
