@@ -132,6 +132,19 @@ impl Ways {
             .map_err(|e| e.message)
     }
 
+    /// Finds a member among the servers that the user has named, or else on its own host.
+    pub fn find(&self, member: &Member) -> Answer<Conninfo> {
+        let is_there = |server: &&Conninfo| {
+            ask(server).is_ok_and(|report| {
+                report
+                    .own()
+                    .is_some_and(|own| own.address == member.address)
+            })
+        };
+        let named = self.named.iter().find(is_there).cloned();
+        named.map_or_else(|| look(&self.like, member), Ok)
+    }
+
     /// Connects to a database, by default the group's first, on every member that has data.
     pub fn reach(&self, database: Option<&str>) -> Result<Members> {
         let (mut found, mut failures, mut group) = (BTreeMap::new(), Vec::new(), None);

@@ -2,10 +2,11 @@
 
 use crate::connect::alter_at;
 use crate::environment::wrong;
+use crate::members::Ways;
 use crate::new_member::during;
 use crate::report::{Member, Report};
 use crate::target::{Answer, TargetServer};
-use crate::{members, peers, wait};
+use crate::{peers, wait};
 use local_group::Result;
 use local_group::libpq::Connection;
 use pgr_core::gcs::options::Address;
@@ -31,7 +32,7 @@ pub fn shrink(peers: &str, connection: Option<&str>) -> Result<()> {
         let step = format!("taking out member {}", member.id);
         let mut session = target.open().map_err(during(&step))?;
         if member.is_connected {
-            let there = members::look(&session.conninfo(), &member).map_err(during(&step))?;
+            let there = Ways::from(&session).find(&member).map_err(during(&step))?;
             alter_at(
                 &mut Connection::open(&there).map_err(during(&step))?,
                 "STOP REPLICATION",

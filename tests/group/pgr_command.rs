@@ -351,3 +351,28 @@ fn an_init_file_means_what_it_means_to_psql() {
     std::fs::remove_file(path).expect("remove");
     group.await_value(&group.servers[0], "SELECT count(*) FROM t WHERE v = 'ä'", 1);
 }
+
+#[test]
+fn shrink_finds_a_running_member_by_its_own_port() {
+    let mut group = group("pgr-shrink", 3, "");
+    let ports = Vec::from_iter(group.servers.iter().map(|server| server.port.to_string()));
+    let all = format!(
+        "host=127.0.0.1,127.0.0.1,127.0.0.1 port={} user=postgres dbname=app",
+        ports.join(",")
+    );
+    let staying = [0, 1].map(|nth| group.group_address(&group.servers[nth]));
+    let (succeeded, said) = pgr(
+        &group,
+        &["shrink", "--peers", &staying.join(","), &all],
+        &[],
+    );
+    assert!(succeeded && said.starts_with("member 3 at"), "{said}");
+    let members = "SELECT count(*) FROM pg_stat_replication_members";
+    group.await_value(&group.servers[0], members, 2);
+    group
+        .servers
+        .pop()
+        .expect("member 3")
+        .stop(StopMode::Fast)
+        .expect("stop");
+}
