@@ -12,6 +12,8 @@ use crate::new_member::{during, empty, is_free, program};
 use crate::target::TargetServer;
 use local_group::Result;
 use nix::sys::signal::Signal;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -68,7 +70,8 @@ fn open(place: ExistingPlace) -> Result<Repository> {
     })
 }
 
-/// Does work in an empty folder, under the servers' account. It leaves the folder as it was.
+/// Does work in an empty folder, under the servers' account. Nobody else can enter it meanwhile,
+/// because it has decrypted rows. It leaves the folder as it was.
 fn in_scratch(folder: Option<PathBuf>, work: impl FnOnce(&Data) -> Result<()>) -> Result<()> {
     let own = || std::env::temp_dir().join(format!("pgr-scratch-{}", std::process::id()));
     let folder =
@@ -79,21 +82,23 @@ fn in_scratch(folder: Option<PathBuf>, work: impl FnOnce(&Data) -> Result<()>) -
     }
     Data::make(&folder, None)?;
     children::serve_signals(|| {}, || Signal::SIGINT, ExitCode::FAILURE)?;
-    let outcome = work(&Data::take(&folder)?);
-    let emptied = empty(&folder, None).map_err(during(&step));
+    let data = Data::take(&folder)?;
+    let rights = fs::metadata(&folder).map_err(during(&step))?.permissions();
+    fs::set_permissions(&folder, Permissions::from_mode(0o700)).map_err(during(&step))?;
+    let outcome = work(&data);
+    let emptied = empty(&folder, None).and_then(|()| fs::set_permissions(&folder, rights));
+    let emptied = emptied.map_err(during(&step));
     if is_new {
         // Its parent may be only root's.
-        let _ = std::fs::remove_dir(&folder);
+        let _ = fs::remove_dir(&folder);
     }
     outcome.and(emptied)
 }
 
 fn verify(data: &Data, repository: Repository, source: &RestoreSource) -> Result<()> {
     let mut server = Vec::from(HARMLESS.map(String::from));
-    server.push(format!(
-        "--unix_socket_directories=@pgr-trial-{}",
-        std::process::id()
-    ));
+    // The backup's rules may trust whoever reaches its socket.
+    server.push(format!("--unix_socket_directories={}", data.short_path()));
     let options = Options {
         data: data.path.clone(),
         server,

@@ -11,6 +11,7 @@ use pgr_core::datadir::group_file::{self, FORMING};
 use pgr_core::gcs::options::DEFAULT_SECRET;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -82,6 +83,11 @@ impl Data {
             path: path.to_owned(),
             folder,
         })
+    }
+
+    /// A path of the folder for this process and its children, which is short enough for a socket.
+    pub fn short_path(&self) -> String {
+        format!("/proc/self/fd/{}", self.folder.as_raw_fd())
     }
 
     pub fn has(&self, name: &str) -> bool {

@@ -20,6 +20,7 @@ use local_group::libpq::{self, Connection};
 use local_group::{Result, indexes};
 use pgr_core::datadir::group_file::FORMING;
 use pgr_core::datadir::{auto_conf, configuration};
+use std::collections::VecDeque;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -53,20 +54,42 @@ impl Recovery<'_> {
     }
 
     /// Fills the folder [`STAGE`], and says from what. Where one member's backup fails, another's
-    /// may do.
+    /// may do. Where its files can't be had, an older one may.
     pub fn restore(&self, plan: &BackupPlan, source: &RestoreSource) -> Result<String> {
         let ways = Restore::choose(&plan.repository, &source.name, source.goal, &self.stage()?)?;
-        let mut ways = ways.iter().peekable();
-        loop {
-            let way = ways.next().expect("there is one, and the last one returns");
-            say(&format!("restoring {way}"));
-            match self.recover(way) {
-                Err(error) if ways.peek().is_some() && !self.is_trial && !is_stopping() => {
-                    say(&error.to_string());
-                }
-                outcome => return outcome.map(|()| way.to_string()),
-            }
+        if !self.is_trial {
+            ways[0].check_is_last(&source.name)?;
         }
+        let mut ways = VecDeque::from(ways);
+        loop {
+            let way = ways
+                .pop_front()
+                .expect("there is one, and the last one returns");
+            say(&format!("restoring {way}"));
+            let fetched = self.fetch(&way);
+            let has_files = fetched.is_ok();
+            let Err(error) = fetched.and_then(|options| self.recover(&way, &options)) else {
+                return Ok(way.to_string());
+            };
+            if self.is_trial || is_stopping() {
+                return Err(error);
+            }
+            if !has_files {
+                match way.older(&self.scratch()) {
+                    Ok(older) => ways.extend(older),
+                    Err(error) => say(&error.to_string()),
+                }
+            }
+            if ways.is_empty() {
+                return Err(error);
+            }
+            say(&error.to_string());
+        }
+    }
+
+    /// A place for segments of the archive.
+    fn scratch(&self) -> PathBuf {
+        self.data.path.join("pgr.wal")
     }
 
     /// Makes the folder anew.
@@ -78,13 +101,18 @@ impl Recovery<'_> {
             .map_err(during(&format!("making {}", stage.display())))
     }
 
-    fn recover(&self, way: &Restore) -> Result<()> {
+    /// Returns the options of the server that recovers from the backup.
+    fn fetch(&self, way: &Restore) -> Result<Options> {
         let mut options = self.options.clone();
         options.data = self.stage()?;
         let tablespaces = self.is_trial.then(|| self.data.path.join("tablespaces"));
         (options.server).extend(way.fetch(&options.data, self.wal, tablespaces.as_deref())?);
+        Ok(options)
+    }
+
+    fn recover(&self, way: &Restore, options: &Options) -> Result<()> {
         forget_other_machine(&options.data).map_err(during("resetting settings"))?;
-        let options = with_room_for_prepared(&options)?;
+        let options = with_room_for_prepared(options)?;
         admit_account(&options.data).map_err(during("changing pg_ident.conf"))?;
         let target = TargetServer::new(Some(options.data.clone()), None)?;
         let server = Server::start(&options, self.watch, &target, Purpose::Setup)?;
@@ -92,13 +120,17 @@ impl Recovery<'_> {
         let step = "logging in to the restored server, for which POSTGRES_USER and \
                     POSTGRES_PASSWORD must be those of the old group";
         let mut session = server.session_or_refusal()?.map_err(during(step))?;
-        way.check(&mut session, &self.data.path.join("pgr.wal"))?;
+        way.check(&mut session, &self.scratch())?;
+        if !self.is_trial {
+            disable_subscriptions(&mut session).map_err(during("disabling subscriptions"))?;
+        }
         build_indexes(&mut session, self.is_trial).map_err(during("checking the databases"))?;
         server.stop()
     }
 }
 
-/// The backup may be that of any member. The rules of access may need its files for TLS.
+/// The backup may be that of any member. The rules of access may need its files for TLS, and the
+/// permissions of its socket.
 fn forget_other_machine(data: &Path) -> std::io::Result<()> {
     for file in ["postgresql.conf", auto_conf::NAME] {
         let mut content = match std::fs::read(data.join(file)) {
@@ -115,7 +147,9 @@ fn forget_other_machine(data: &Path) -> std::io::Result<()> {
                 say(&format!(
                     "warning: {name} in {file} stays that of the backup's machine; -- -c {name}=FILE names another"
                 ));
-            } else if configuration::is_own(&name, "") && !name.contains("ssl_")
+            } else if configuration::is_own(&name, "")
+                && !name.contains("ssl_")
+                && name != "unix_socket_permissions"
                 || PLACES.contains(&&*name)
             {
                 content = auto_conf::without(&name, &content);
@@ -132,6 +166,22 @@ fn forget_other_machine(data: &Path) -> std::io::Result<()> {
             }
         }
         std::fs::write(data.join(file), content)?;
+    }
+    Ok(())
+}
+
+/// A publisher gives each change only once, and the group of the backup may still be running. The
+/// catalog is changed directly, because a database need not take connections.
+fn disable_subscriptions(session: &mut Connection) -> libpq::Result<()> {
+    let disable = "UPDATE pg_subscription SET subenabled = false FROM pg_database d
+        WHERE subenabled AND d.oid = subdbid RETURNING quote_ident(subname), datname";
+    session.execute(UNRESTRAINED)?;
+    for row in session.query(disable)? {
+        let (name, database) = (row.text(0), row.text(1));
+        say(&format!(
+            "subscription {name} is disabled; if this group replaces the old one, run ALTER \
+             SUBSCRIPTION {name} ENABLE in database {database}"
+        ));
     }
     Ok(())
 }

@@ -78,6 +78,7 @@ mod tests {
                 created,
             },
             archive: None,
+            system_id: None,
             backups: ends.iter().map(backup).collect(),
             trouble: None,
         }
@@ -104,6 +105,17 @@ mod tests {
         assert_eq!(at(Some(120)), (None, 0));
         assert_eq!(at(Some(125)), (Some(2), 0));
         assert_eq!(at(Some(126)), (Some(2), 1));
+    }
+
+    #[test]
+    fn a_damaged_backup_lets_no_sound_one_expire() {
+        let (mut own, gone) = (stanza(7, 1, 5, &[10, 20, 30]), [stanza(7, 3, 5, &[15])]);
+        own.backups[2].is_damaged = true;
+        assert_eq!(expiry(Some(LATE), &own, &[]).fulls_kept, Some(2));
+        own.backups
+            .iter_mut()
+            .for_each(|backup| backup.is_damaged = true);
+        assert_eq!(expiry(Some(LATE), &own, &gone), Expiry::default());
     }
 
     #[test]

@@ -20,8 +20,8 @@ pub fn newest_group(repository: &Repository) -> Result<String> {
     newest.map(|(_, group)| group).ok_or_else(none)
 }
 
-/// Prints the stanzas of a group, or all. It fails if there is no backup, or one can't be read. The
-/// folder `scratch` is empty before and after.
+/// Prints the stanzas of a group, or all. It fails if there is no backup, a stanza can't be read,
+/// or its last backup is damaged. The folder `scratch` is empty before and after.
 pub fn list(repository: &Repository, group: Option<&str>, scratch: &Path) -> Result<()> {
     let mut all = repository.stanzas()?;
     all.retain(|stanza| group.is_none_or(|group| is_meant(&stanza.name, group)));
@@ -41,6 +41,8 @@ pub fn list(repository: &Repository, group: Option<&str>, scratch: &Path) -> Res
         if let Err(why) = printed {
             println!("can't be read: {why}");
             failure = Some(format!("stanza {name} can't be read"));
+        } else if stanza.backups.last().is_some_and(|last| last.is_damaged) {
+            failure = Some(format!("the last backup of stanza {name} is damaged"));
         }
         println!();
     }
@@ -68,6 +70,7 @@ fn print_stanza(repository: &Repository, stanza: &Stanza, scratch: &Path) -> Res
     let mut whole = Vec::new();
     for backup in &stanza.backups {
         match repository.has_files(stanza, backup)? {
+            true if backup.is_damaged => println!("backup {} has a damaged page", backup.label),
             true => whole.push(backup),
             false => println!("files of backup {} are gone", backup.label),
         }

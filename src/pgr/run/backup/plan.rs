@@ -152,10 +152,11 @@ impl Schedule {
     }
 
     /// How many full backups it takes to restore any time within the retention. `None` if the
-    /// stanza does not reach back so far.
+    /// stanza does not reach back so far. A damaged backup replaces no older one.
     pub fn fulls_needed(self, backups: &[Backup], now: i64) -> Option<usize> {
         let mut fulls = backups.iter().rev().filter(|backup| backup.is_full);
-        let newer = fulls.position(|backup| backup.stop < now - self.retention)?;
+        let newer =
+            fulls.position(|backup| !backup.is_damaged && backup.stop < now - self.retention)?;
         Some(newer + 1)
     }
 }

@@ -208,6 +208,7 @@ fn stanza(info: &Value) -> Option<Stanza> {
     Some(Stanza {
         name: Name::parse(info["name"].as_str()?)?,
         archive: info["archive"][0]["id"].as_str().map(Into::into),
+        system_id: info["db"][0]["system-id"].as_u64(),
         backups: backups.filter_map(backup).collect(),
         trouble: trouble(info),
     })
@@ -226,6 +227,8 @@ fn backup(info: &Value) -> Option<Backup> {
     Some(Backup {
         label: info["label"].as_str()?.into(),
         is_full: info["type"] == "full",
+        // pgBackRest exits with 0 all the same.
+        is_damaged: info["error"] == true,
         start,
         stop: start + (info["timestamp"]["stop"].as_i64()? - own_start),
         own_start,

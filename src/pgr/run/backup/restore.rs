@@ -16,6 +16,8 @@ use pgr_core::datadir::group_file::State;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 /// A backup whose archive leads to the goal.
@@ -50,14 +52,6 @@ impl<'a> Restore<'a> {
             }
         }
         let starts = starts(&all, source, goal).map_err(during(&step))?;
-        if let (Goal::Latest, Some((stanza, _))) = (goal, starts.first())
-            && let Some(groups) = newer_groups(&all, &stanza.name.group)
-        {
-            say(&format!(
-                "WARNING: other groups have newer backups than {source}: {groups}. If the group \
-                 went on under one of these names, THIS RESTORE LACKS ALL COMMITS SINCE THEN"
-            ));
-        }
         let (mut ways, mut damage) = (Vec::new(), None);
         for (stanza, backup) in starts {
             let reader = Reader {
@@ -96,7 +90,52 @@ impl<'a> Restore<'a> {
                 last,
             });
         }
-        arriving(ways).map_err(|why| damage.unwrap_or_else(|| during(&step)(why)))
+        let ways = arriving(ways).map_err(|why| damage.unwrap_or_else(|| during(&step)(why)))?;
+        sound(ways, source).map_err(during(&step))
+    }
+
+    /// Fails if the last state of this group is not the last one of its data, because another group
+    /// has gone on from there.
+    pub fn check_is_last(&self, source: &str) -> Result<()> {
+        if self.goal != Goal::Latest || self.stanza.name.to_string() == source {
+            return Ok(());
+        }
+        let last_commit = self.last.as_ref().map(|last| last.time);
+        let Some(groups) = successors(&self.repository.stanzas()?, &self.stanza, last_commit)
+        else {
+            return Ok(());
+        };
+        Err(during(&format!("restoring {source}"))(format!(
+            "its data has gone on under another name, with later commits: {groups}. Restore that \
+             group, or name a time, or the stanza {} to get this state",
+            self.stanza.name
+        )))
+    }
+
+    /// The way from the backup before this one, if that leads as far. The folder `scratch` must not
+    /// exist.
+    pub fn older(&self, scratch: &Path) -> Result<Option<Restore<'a>>> {
+        let earlier = self
+            .stanza
+            .backups
+            .iter()
+            .take_while(|old| old.label != self.backup.label);
+        let Some(backup) = earlier.filter(|old| !old.is_damaged).last() else {
+            return Ok(None);
+        };
+        let files = self.repository.archived(&self.stanza, "")?;
+        let last = self.read(&self.stanza, scratch, |reader| {
+            reader.last_commit(&files, backup)
+        })?;
+        let gid = last.as_ref().map_or(backup.gid_before, |last| last.gid);
+        Ok((gid >= self.gid).then(|| Restore {
+            stanza: self.stanza.clone(),
+            others: self.others.clone(),
+            backup: backup.clone(),
+            gid,
+            last,
+            ..*self
+        }))
     }
 
     /// Fills an empty folder. Returns the arguments with which a server recovers from it.
@@ -241,7 +280,7 @@ impl<'a> Restore<'a> {
         work: impl FnOnce(&Reader) -> Result<T>,
     ) -> Result<T> {
         let step = format!("using {}", scratch.display());
-        std::fs::create_dir(scratch).map_err(during(&step))?;
+        (DirBuilder::new().mode(0o700).create(scratch)).map_err(during(&step))?;
         let outcome = work(&Reader {
             repository: self.repository,
             stanza,
@@ -274,12 +313,41 @@ fn unreadable(stanza: &Name, why: impl fmt::Display) -> String {
     )
 }
 
-/// The groups with a later backup than this one's last. A group gets a new name when it has lost
-/// its majority, and its command line keeps the old one.
-fn newer_groups(all: &[Stanza], group: &str) -> Option<String> {
-    let own = all.iter().filter(|stanza| stanza.name.group == group);
-    let backups = own.flat_map(|stanza| &stanza.backups);
-    groups_since(all, backups.map(|backup| backup.stop).max()?)
+/// Names the groups that have begun with the data of this stanza's group after its last backup and
+/// its last commit. A group gets a new name when it has lost its majority, and its command line
+/// keeps the old one.
+fn successors(all: &[Stanza], of: &Stanza, last_commit: Option<Moment>) -> Option<String> {
+    let own = all
+        .iter()
+        .filter(|stanza| stanza.name.group == of.name.group);
+    let end = own
+        .flat_map(|stanza| &stanza.backups)
+        .map(|backup| backup.stop)
+        .max()?;
+    let has_begun_later = |group: &str| {
+        let stanzas = all.iter().filter(|stanza| stanza.name.group == group);
+        // A stanza's time is rounded down.
+        let begun = stanzas.map(|stanza| stanza.name.created + 1).min();
+        begun > Some(end) && begun.map(Moment::of_seconds) > last_commit
+    };
+    let follows = |stanza: &&Stanza| {
+        stanza.name.group != of.name.group
+            && stanza.system_id == of.system_id
+            && has_begun_later(&stanza.name.group)
+    };
+    groups_since(&Vec::from_iter(all.iter().filter(follows).cloned()), 0)
+}
+
+/// Keeps the ways from sound backups. A damaged one serves only if the user names its stanza.
+fn sound<'a>(mut ways: Vec<Restore<'a>>, source: &str) -> Answer<Vec<Restore<'a>>> {
+    let why = ways.first().map(|way| {
+        format!(
+            "only a backup with a damaged page leads there, {} of stanza {}; to get all else that it has, name that stanza",
+            way.backup.label, way.stanza.name
+        )
+    });
+    ways.retain(|way| !way.backup.is_damaged || way.stanza.name.to_string() == source);
+    why.filter(|_| ways.is_empty()).map_or(Ok(ways), Err)
 }
 
 pub fn is_meant(name: &Name, source: &str) -> bool {
@@ -334,7 +402,7 @@ fn is_successor(all: &[Stanza], source: &str, name: &str, id: u64) -> bool {
         && ended <= begun(&|stanza| stanza.group_id == id)
 }
 
-/// Each stanza's last backup before the goal, from the newest.
+/// Each stanza's last backup before the goal, from the newest. A sound one goes before a later one.
 fn starts<'a>(
     all: &'a [Stanza],
     source: &str,
@@ -373,7 +441,10 @@ fn starts<'a>(
         Goal::Time(time) => backup.earliest() <= time,
         Goal::Gid(gid) => backup.gid_after.is_some_and(|after| after < gid),
     };
-    let start = |stanza: &'a Stanza| Some((stanza, stanza.backups.iter().rfind(is_before)?));
+    let start = |stanza: &'a Stanza| {
+        let before = stanza.backups.iter().filter(is_before);
+        Some((stanza, before.max_by_key(|backup| !backup.is_damaged)?))
+    };
     let mut starts = Vec::from_iter(meant.iter().copied().filter_map(start));
     starts.sort_by_key(|(_, backup)| Reverse(backup.stop));
     // GIDs begin anew when a group takes over the name of its predecessor.
@@ -425,6 +496,7 @@ mod tests {
         Stanza {
             name: Name::parse(name).expect(name),
             archive: None,
+            system_id: Some(1),
             backups: backups.iter().map(backup).collect(),
             trouble: None,
         }
@@ -475,6 +547,24 @@ mod tests {
     }
 
     #[test]
+    fn a_group_has_gone_on_only_in_one_that_has_begun_with_its_data_after_its_end() {
+        let mut all = [
+            stanza("main-000000000000000a-m1-1", &[(10, 5), (30, 50)]),
+            stanza("trial-000000000000000b-m1-20", &[(21, 0)]),
+            stanza("trial-000000000000000b-m2-60", &[(61, 0)]),
+            stanza("next-000000000000000c-m1-40", &[(41, 0)]),
+        ];
+        let found = |all: &[Stanza], of: usize, commit: i64| {
+            successors(all, &all[of], Some(Moment::of_seconds(commit)))
+        };
+        let next = "next (last backup 1970-01-01 00:00:41+00)";
+        assert_eq!(found(&all, 0, 40).as_deref(), Some(next));
+        assert_eq!([found(&all, 0, 45), found(&all, 3, 0)], [None, None]);
+        all[3].system_id = Some(2);
+        assert_eq!(found(&all, 0, 40), None);
+    }
+
+    #[test]
     fn a_restore_starts_before_its_goal_and_stays_in_one_group() {
         let mut all = [
             stanza("main-000000000000000a-m1-1", &[(10, 5), (30, 50)]),
@@ -496,9 +586,8 @@ mod tests {
         let why = |all: &[Stanza], source, goal| ends(all, source, goal).unwrap_err();
         assert!(why(&all, "main", at(10)).ends_with("1970-01-01 00:00:11+00, or GID 6"));
         assert!(why(&all, "mian", Goal::Latest).ends_with("only backups of main, trial"));
-        let newer = "trial (last backup 1970-01-01 00:00:51+00)";
-        assert_eq!(newer_groups(&all, "main").as_deref(), Some(newer));
-        assert_eq!(newer_groups(&all, "trial"), None);
+        all[0].backups[1].is_damaged = true;
+        assert_eq!(ends(&all, "main", at(31)), Ok(vec![20, 10]));
         all[0].trouble = Some("damaged".into());
         assert!(why(&all, "main", Goal::Latest).contains("can't be read"));
         assert_eq!(ends(&all, second, Goal::Latest), Ok(vec![20]));

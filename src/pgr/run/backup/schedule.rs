@@ -76,6 +76,8 @@ struct Scheduler {
     unbroken: Option<(Stanza, String, Instant)>,
     /// Whether it has a gap, or has lost files of that backup.
     has_gap: bool,
+    /// Whether the last backup has a damaged page. Another one at once would have it, too.
+    is_damaged: bool,
     /// When commit times were last seen to be right.
     rightly_dated: Option<i64>,
     /// The wrong commit time that the repository knows of.
@@ -91,6 +93,7 @@ pub fn spawn(repository: Repository, schedule: Schedule, target: TargetServer) {
         retry: None,
         unbroken: None,
         has_gap: false,
+        is_damaged: false,
         rightly_dated: None,
         misdating: None,
     };
@@ -214,7 +217,11 @@ impl Scheduler {
             self.next = Instant::now() + pause;
             self.tell(session, "ok")?;
             if let Some(requests) = requests {
-                let outcome = outcome.map(|(_, news)| news).map_err(|e| e.to_string());
+                let outcome = match outcome {
+                    Ok((_, news)) if self.is_damaged => Err(news),
+                    Ok((_, news)) => Ok(news),
+                    Err(error) => Err(error.to_string()),
+                };
                 requests.answer(&member.data, outcome);
             }
         }
@@ -251,7 +258,7 @@ impl Scheduler {
     }
 
     fn tell(&self, session: &mut Connection, state: &str) -> Result<()> {
-        let is_failing = self.retry.is_some() || self.has_gap;
+        let is_failing = self.retry.is_some() || self.has_gap || self.is_damaged;
         let state = if is_failing { "failing" } else { state };
         // Those who ask compare it with the server's clock.
         let skew = now()
@@ -283,7 +290,9 @@ impl Scheduler {
         let (begun, mut news) = (member.clock.now, String::new());
         if self.has_gap || requests.is_some() || self.schedule.due(&own.backups, begun) <= begun {
             self.tell(session, "running")?;
+            // A diff would rest on the damaged backup.
             let is_full = is_lost
+                || own.backups.last().is_some_and(|last| last.is_damaged)
                 || requests.is_some_and(|requests| requests.is_full)
                 || self.schedule.wants_full(&own.backups, begun);
             news = self.back_up(session, member, &own, is_full)?;
@@ -300,6 +309,16 @@ impl Scheduler {
             self.annotate(&member, &own)?;
             self.expire(session, &member, &own, &others)?;
         }
+        let damaged = own.backups.last().filter(|last| last.is_damaged);
+        if let Some(Backup { label, .. }) = damaged.filter(|_| !news.is_empty() || !self.is_damaged)
+        {
+            news = format!(
+                "backups fail: backup {label} in stanza {} has a page with a wrong checksum, so this \
+                 member's data is damaged",
+                own.name
+            );
+        }
+        self.is_damaged = damaged.is_some();
         if !news.is_empty() {
             tell(&news);
         }
@@ -428,6 +447,7 @@ impl Scheduler {
         current.write(&member.data)?;
         say(&format!("archiving to stanza {}", current.name));
         Ok(Stanza {
+            system_id: None,
             name: current.name,
             archive: None,
             backups: Vec::new(),

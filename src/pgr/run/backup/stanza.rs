@@ -60,6 +60,8 @@ pub struct Stanza {
     pub name: Name,
     /// The folder of its WAL. `None` if its creation has not ended.
     pub archive: Option<String>,
+    /// Groups that have followed each other, or were restored from each other, have the same.
+    pub system_id: Option<u64>,
     /// From the oldest.
     pub backups: Vec<Backup>,
     /// Why it can't be read.
@@ -93,6 +95,8 @@ pub fn groups_since(all: &[Stanza], since: i64) -> Option<String> {
 pub struct Backup {
     pub label: String,
     pub is_full: bool,
+    /// Whether it has a page with a wrong checksum.
+    pub is_damaged: bool,
     /// Seconds since 1970, rounded down. They are the group's time, except in backups of releases
     /// before 0.6.0.
     pub start: i64,
