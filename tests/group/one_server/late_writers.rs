@@ -322,9 +322,11 @@ const RESHAPES: [(&str, &str, &str, &str); 6] = [
         "ALTER TABLE r REPLICA IDENTITY USING INDEX r_b_key",
         "INSERT INTO r VALUES (7, 8)",
     ),
+    // PostgreSQL 18.7 refuses this identity, but tables of earlier releases have it.
     (
         "CREATE TABLE r (a int4 UNIQUE); ALTER TABLE r ADD CONSTRAINT n NOT NULL a NOT VALID;
-        ALTER TABLE r REPLICA IDENTITY USING INDEX r_a_key",
+        DO $$ BEGIN ALTER TABLE r REPLICA IDENTITY USING INDEX r_a_key;
+            EXCEPTION WHEN object_not_in_prerequisite_state THEN END $$",
         "SELECT FROM r WHERE a = 7",
         "ALTER TABLE r VALIDATE CONSTRAINT n",
         "INSERT INTO r VALUES (7)",
