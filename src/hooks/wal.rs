@@ -2,7 +2,7 @@
 
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::{decoding, elog, guc, shmem, sys, xact_log};
-use crate::process::{self, lost_xids};
+use crate::process::{self, lost_xids, membership};
 use pgr_core::datadir::database_list::List;
 use pgr_core::datadir::group_file::{self, State};
 use pgr_core::datadir::left_group::{self, Left};
@@ -71,10 +71,7 @@ fn startup() -> Result<()> {
         state.database.0,
     ));
     recovered(state.gid);
-    shmem::group()
-        .features
-        .store(state.features.into(), Ordering::Relaxed);
-    shmem::group().set_column_versions(state.has_column_versions);
+    membership::adopt_formats(&state);
     shmem::group().begin_recovery(state.database.0);
     shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
     if guc::gcs().is_none() {
@@ -191,15 +188,7 @@ fn checkpoint() -> Result<()> {
         if database == Oid(0) {
             return Ok(());
         }
-        let state = State {
-            group: shmem::group().id(),
-            name: shmem::group().group_name.get(),
-            database,
-            gid,
-            features: shmem::group().features(),
-            has_column_versions: shmem::group().has_column_versions(),
-        };
-        state.write(Path::new(shmem::DATA_DIR))
+        membership::state_at(database, gid).write(Path::new(shmem::DATA_DIR))
     })
     .map_err(|e| {
         PgError::new(

@@ -6,7 +6,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::shmem;
 use crate::process::announce::announce;
-use crate::process::{databases, left};
+use crate::process::{databases, left, membership};
 use pgr_core::datadir::database_list::List;
 use pgr_core::datadir::group_file::{DIR, State};
 use pgr_core::datadir::left_group::Left;
@@ -53,10 +53,7 @@ pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()>
             backup::accept(&options.secret, invitation).map_err(failed)?;
         }
         begin_at(state.group, &state.name, state.gid, list);
-        shmem::group()
-            .features
-            .store(state.features.into(), Ordering::Relaxed);
-        shmem::group().set_column_versions(state.has_column_versions);
+        membership::adopt_formats(state);
         shmem::with_state_lock(|| {
             list.write(data_dir).map_err(failed)?;
             state.write(data_dir).map_err(failed)?;

@@ -20,11 +20,11 @@ use super::{backup, health, helpers, no_data, prepared, rejoin, resync, subscrip
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{decoding, elog, guc, latch, shmem, sys, version};
 use crate::process::announce::announce;
-use crate::process::databases;
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{Topic, Wait};
+use crate::process::{databases, membership};
 use newcomer::Newcomer;
-use pgr_core::column_version::Counter;
+use pgr_core::column_version::{Counter, FIRST_MINOR};
 use pgr_core::coordinator::{Birth, RecoveryAction, WorkerTicket, check_minor};
 use pgr_core::datadir::group_file::{self, DIR, State};
 use pgr_core::datadir::{crashes, diverged, resync_files};
@@ -154,26 +154,22 @@ fn form(session: SlotNo) -> Result<()> {
             start::forget(&site.dir).map_err(|e| e.to_string())?;
             forget_failures().map_err(|e| e.to_string())?;
             // The session has flushed all WAL, so no version of a column is higher.
-            let has_column_versions = check_minor(site.minor).is_ok();
+            let has_column_versions = site.minor >= FIRST_MINOR;
             let birth = Birth {
                 has_locks: guc::begins_with_locks(),
                 column_versions: has_column_versions.then(|| Counter(decoding::flushed())),
             };
             start::bootstrap(&site, group, birth).map_err(|e| e.to_string())?;
-            let features = Release::CURRENT.level();
-            shmem::group()
-                .features
-                .store(features.into(), Ordering::Relaxed);
-            shmem::group().set_column_versions(has_column_versions);
-            // This file makes the server a member, so it is written last.
             let state = State {
                 group,
                 name: shmem::group().group_name.get(),
                 database,
                 gid: Gid::ZERO,
-                features,
+                features: Release::CURRENT.level(),
                 has_column_versions,
             };
+            membership::adopt_formats(&state);
+            // This file makes the server a member, so it is written last.
             shmem::with_state_lock(|| state.write(Path::new(shmem::DATA_DIR)))
                 .map_err(|e| format!("could not write file \"{}\": {e}", group_file::NAME))
         });

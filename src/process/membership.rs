@@ -2,6 +2,8 @@
 
 use super::{databases, starting};
 use crate::pg::{backend, decoding, shmem, sys, transaction};
+use pgr_core::datadir::group_file::State;
+use pgr_core::ids::{Gid, Oid};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
@@ -124,4 +126,25 @@ pub fn is_repairing() -> bool {
     let is_closed = || !shmem::group().is_online();
     IS_FOR_REPAIRS.set(IS_FOR_REPAIRS.get() && is_closed());
     IS_FOR_REPAIRS.get()
+}
+
+/// What a file of this member's state says, if its data has reached `gid`.
+#[must_use]
+pub fn state_at(database: Oid, gid: Gid) -> State {
+    let group = shmem::group();
+    State {
+        group: group.id(),
+        name: group.group_name.get(),
+        database,
+        gid,
+        features: group.features(),
+        has_column_versions: group.has_column_versions(),
+    }
+}
+
+/// Tells all processes which formats the group of a stored state uses.
+pub fn adopt_formats(state: &State) {
+    let group = shmem::group();
+    (group.features).store(state.features.into(), Ordering::Relaxed);
+    group.set_column_versions(state.has_column_versions);
 }

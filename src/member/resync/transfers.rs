@@ -3,7 +3,7 @@
 use super::socket::ToProcess;
 use crate::pg::background::Background;
 use crate::pg::{backend, elog, guc, shmem, slots, sys};
-use crate::process::founding;
+use crate::process::{founding, membership};
 use bytes::Bytes;
 use pgr_core::coordinator::Stats;
 use pgr_core::coordinator::retention::{Holds, Taker};
@@ -80,14 +80,10 @@ impl Taking {
 fn state() -> Result<State, String> {
     match shmem::group().state() {
         _ if founding::is_under_way() => Err("it still adds its databases to the group".into()),
-        GroupState::Online => Ok(State {
-            group: shmem::group().id(),
-            name: shmem::group().group_name.get(),
-            database: Oid(shmem::group().database.load(SeqCst)),
-            gid: shmem::order().shown(),
-            features: shmem::group().features(),
-            has_column_versions: shmem::group().has_column_versions(),
-        }),
+        GroupState::Online => Ok(membership::state_at(
+            Oid(shmem::group().database.load(SeqCst)),
+            shmem::order().shown(),
+        )),
         other => Err(format!("its state is {}", other.name())),
     }
 }
