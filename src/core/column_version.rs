@@ -86,16 +86,22 @@ impl Range {
         }
     }
 
-    /// Until the next statement has its locks, other members can give later versions to its
-    /// relations, and roll them back. So the range now serves only new relations.
+    /// Before the next statement, other members can give later versions to its relations, and roll
+    /// them back. So the range now serves only new relations.
     pub fn statement_begins(&mut self) {
         self.is_of_this_statement = false;
+    }
+
+    /// Whether it can serve another new relation.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        self.first != 0 && self.used.len() < RELATIONS_MAX
     }
 
     /// A version above `highest` for a relation, unless the session must ask for another range.
     pub fn take(&mut self, relation: u32, is_new: bool, highest: u64) -> Option<u64> {
         let serves = is_new || self.is_of_this_statement;
-        if !serves || self.first == 0 || self.used.len() >= RELATIONS_MAX {
+        if !serves || !self.has_room() {
             return None;
         }
         let highest = highest.max(self.used.get(&relation).copied().unwrap_or(0));

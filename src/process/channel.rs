@@ -22,6 +22,8 @@ thread_local! {
     static PHASE: Cell<Phase> = const { Cell::new(Phase::Open) };
     /// Answers about fragments, for [`take_ordered`].
     static ORDERED: RefCell<Vec<(u64, bool)>> = const { RefCell::new(Vec::new()) };
+    /// The ticket of the request for versions of columns, and its answer, for [`take_versions`].
+    static VERSIONS: Cell<(u64, Option<ToWorker>)> = const { Cell::new((0, None)) };
 }
 
 /// This process's slot.
@@ -98,7 +100,7 @@ pub fn request(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
     Ok(())
 }
 
-/// Sends a request that has no answer, and whose repetition adds nothing. A process may have any
+/// Sends a request that is not awaited, and whose repetition adds nothing. A process may have any
 /// number of them in a row, so they leave room for the requests that it can't do without.
 pub fn hint(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
     let (words, queue) = (Some(message.into()), &slot().requests_up);
@@ -125,14 +127,18 @@ pub fn report(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
     Ok(())
 }
 
-/// Returns the next message for a worker, if there is one. Answers about fragments are stored for
-/// [`take_ordered`], because they can come during any wait.
+/// Returns the next message for a worker, if there is one. Answers about fragments and versions of
+/// columns are stored, because they can come during any wait.
 pub fn receive() -> Option<ToWorker> {
     loop {
         match ToWorker::try_from(slot().replies_down.pop()?) {
             Ok(ToWorker::Fragment { ticket, kept }) => {
                 ORDERED.with_borrow_mut(|ordered| ordered.push((ticket, kept)));
             }
+            Ok(
+                answer
+                @ (ToWorker::ColumnVersions { ticket, .. } | ToWorker::NotPrimary { ticket }),
+            ) if ticket != 0 && ticket == VERSIONS.get().0 => VERSIONS.set((ticket, Some(answer))),
             Ok(message) => return Some(message),
             // Invalid words mean that the memory is damaged. The message is ignored, and the wait
             // continues.
@@ -145,6 +151,22 @@ pub fn receive() -> Option<ToWorker> {
 /// whether the group keeps the fragment.
 pub fn take_ordered() -> Vec<(u64, bool)> {
     ORDERED.take()
+}
+
+/// Asks for versions of columns. The answer to an earlier such request is dropped.
+pub fn request_versions(ticket: u64, highest: u64) -> std::result::Result<(), QueueFull> {
+    VERSIONS.set((ticket, None));
+    hint(ToCoordinator::ColumnVersions { ticket, highest })
+}
+
+/// The answer to [`request_versions`], once it has come: the first version, or a refusal. The
+/// process must wait for no other message.
+pub fn take_versions() -> Option<Option<u64>> {
+    while receive().is_some() {}
+    VERSIONS.get().1.map(|answer| match answer {
+        ToWorker::ColumnVersions { first, .. } => Some(first),
+        _ => None,
+    })
 }
 
 /// Whether a coordinator is running.

@@ -135,31 +135,6 @@ pub(super) fn late_writer(check: ReadCheck) -> Result<Option<Option<Gid>>> {
     Ok(reply.flatten().map(writer))
 }
 
-/// The first of a range of versions for columns, above `highest`. `None` if messages can't be
-/// ordered now.
-pub(super) fn column_versions(highest: u64) -> Result<Option<u64>> {
-    let wanted = next_wait();
-    let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
-    if !send(ToCoordinator::ColumnVersions {
-        ticket: wanted,
-        highest,
-    }) {
-        return Ok(None);
-    }
-    let reply = || {
-        channel::find(|message| match message {
-            ToWorker::ColumnVersions { ticket, first } if ticket == wanted => Some(Some(first)),
-            ToWorker::NotPrimary { ticket } if ticket == wanted => Some(None),
-            _ => None,
-        })
-    };
-    let is_lost = || !shmem::group().is_open_in(incarnation);
-    let first = Wait::on(sys::WAIT_EVENT_REPLICATION_VERDICT)
-        .while_member(RequiredState::Online)
-        .find(|| Ok(reply().or_else(|| is_lost().then_some(None))))?;
-    Ok(first.flatten())
-}
-
 fn send(question: ToCoordinator) -> bool {
     channel::has_coordinator() && channel::request(question).is_ok()
 }
@@ -211,7 +186,7 @@ pub(super) fn await_shown(gid: Gid) -> bool {
         && wait.find_quietly(|| answer(ticket)).flatten().is_some()
 }
 
-fn next_wait() -> u64 {
+pub(super) fn next_wait() -> u64 {
     state::session(|s| {
         s.waits += 1;
         WAITS + s.waits

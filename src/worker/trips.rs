@@ -29,6 +29,14 @@ pub fn note_promises(since: Instant) {
     note(Purpose::Commit, (!is_shared).into(), since);
 }
 
+/// How many round trips this session has made for any purpose.
+pub(super) fn count() -> u64 {
+    Purpose::ALL
+        .iter()
+        .map(|purpose| of_session(*purpose).0)
+        .sum()
+}
+
 /// The round trips of this session so far, and the time in them.
 #[must_use]
 pub fn of_session(purpose: Purpose) -> (u64, Duration) {

@@ -184,7 +184,7 @@ fn the_wal_of_an_idle_member_stays_ahead_of_them() {
 }
 
 #[test]
-fn one_round_trip_serves_a_statement_and_none_a_temporary_table() {
+fn they_come_with_the_locks_of_a_statement() {
     support::share_group();
     let group = group("versions-trips", 2, "");
     if !has_18_7(&group) {
@@ -202,17 +202,44 @@ fn one_round_trip_serves_a_statement_and_none_a_temporary_table() {
     assert_eq!(asks(temporary), 0);
     let partitions = "CREATE TABLE p (id int4) PARTITION BY LIST (id); DO $$ BEGIN FOR n IN 1..50 LOOP
         EXECUTE format('CREATE TABLE p%s PARTITION OF p FOR VALUES IN (%1$s)', n); END LOOP; END $$";
-    assert_eq!(asks(partitions), 1);
-    assert_eq!(asks("ALTER TABLE p ADD a int4, ADD b int4, ADD c int4"), 1);
+    assert_eq!(asks(partitions), 0);
+    assert_eq!(asks("ALTER TABLE p ADD a int4, ADD b int4, ADD c int4"), 0);
     let columns = (1..=20).map(|nth| format!("ADD c{nth} int4"));
     let columns = Vec::from_iter(columns).join(", ");
-    assert_eq!(asks(&format!("ALTER TABLE p {columns}")), 3);
+    assert_eq!(asks(&format!("ALTER TABLE p {columns}")), 2);
+    group.assert_identical();
+}
+
+#[test]
+fn a_statement_that_has_waited_gets_a_version_of_its_own() {
+    support::share_group();
+    let group = group("versions-waiter", 2, TABLES);
+    if !has_18_7(&group) {
+        return;
+    }
+    let (mut holder, mut waiter) = (group.client(1), group.client(2));
+    for (nth, end) in ["COMMIT", "ROLLBACK"].into_iter().enumerate() {
+        run(&mut holder, "BEGIN; LOCK u");
+        let before = version(&mut holder, "u");
+        let held = std::thread::scope(|scope| {
+            scope.spawn(|| run(&mut waiter, &format!("ALTER TABLE u ADD w{nth} text")));
+            let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'
+                AND query LIKE 'ALTER TABLE u ADD w%'";
+            group.await_value(&group.servers[1], waits, 1);
+            run(&mut holder, &format!("ALTER TABLE u ADD h{nth} int4"));
+            let held = version(&mut holder, "u");
+            run(&mut holder, end);
+            held
+        });
+        let last = version(&mut waiter, "u");
+        assert!(last > before && last != held, "{before}, {held}, {last}");
+        assert!(end == "ROLLBACK" || last > held, "{last} follows {held}");
+    }
     group.assert_identical();
 }
 
 #[test]
 fn a_server_gets_past_versions_of_one_with_more_wal() {
-    support::share_group();
     let group = group("versions-above", 1, "");
     if !has_18_7(&group) {
         return;
@@ -239,7 +266,6 @@ fn a_server_gets_past_versions_of_one_with_more_wal() {
 
 #[test]
 fn columns_without_a_version_take_old_values_and_none_of_a_rollback() {
-    support::share_group();
     let group = group("versions-old", 1, "");
     if !has_18_7(&group) {
         return;

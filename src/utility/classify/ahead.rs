@@ -1,5 +1,5 @@
 //! A schema change asks in one request for the names that it is going to make, for its tables, and
-//! for what it drops with them. These are guesses, made without a lock.
+//! for what it drops with them. Its request for versions of columns goes out just before. These are guesses, made without a lock.
 
 use super::nodes::{node, nodes};
 use super::targets::named_relation;
@@ -10,6 +10,7 @@ use crate::pg::names::{self, Name};
 use crate::pg::schema::Object;
 use crate::pg::{catalog, guc, guess, relation, sys};
 use crate::process::membership;
+use crate::worker::column_versions;
 use crate::worker::locks::locker::{LOCKER, run};
 use crate::worker::locks::rows;
 use pgr_core::bounds;
@@ -169,6 +170,7 @@ impl Guess {
             Table { name, schema },
             (sys::TypeRelationId, sys::TypeNameNspIndexId),
         );
+        column_versions::ask_ahead(true);
         self.part(table, relation.relname, None, c"")?;
         self.name(types, Name::made_of(name, None, None)?, schema)?;
         self.name(types, Name::made_of(c"", Some(name), None)?, schema)?;
@@ -235,9 +237,12 @@ impl Guess {
         let mode = Mode::of_lock(names::alter_table_lock(alter)?.cast_signed());
         self.strong(Object::relation(oid), mode);
         self.row(Object::relation(oid), Use::Delete)?;
-        for command in nodes(alter.cmds) {
-            // SAFETY: the list has the commands of the statement.
-            let command = unsafe { node::<sys::AlterTableCmd>(command) };
+        // SAFETY: the list has the commands of the statement.
+        let commands = || nodes(alter.cmds).map(|c| unsafe { node::<sys::AlterTableCmd>(c) });
+        if commands().any(|c| [sys::AT_AddColumn, sys::AT_AlterColumnType].contains(&c.subtype)) {
+            column_versions::ask_ahead(false);
+        }
+        for command in commands() {
             if [sys::AT_AddColumn, sys::AT_AddConstraint].contains(&command.subtype) {
                 self.element(table, command.def, None)?;
             }
