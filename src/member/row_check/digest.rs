@@ -197,6 +197,7 @@ pub(super) fn type_state(relation: u32) -> Result<Option<String>> {
                  UNION ALL SELECT rngsubtype FROM pg_range WHERE y.oid IN (rngtypid, rngmultitypid)) p (part))
          SELECT string_agg(state, ' ' ORDER BY state) FROM used JOIN pg_type y USING (oid), LATERAL (
              SELECT ROW(attrelid, attnum, xmin)::text FROM pg_attribute WHERE attrelid = y.typrelid
+             UNION ALL SELECT y.oid::text WHERE y.typtype IN ('c', 'e')
              UNION ALL SELECT ROW(e.oid, e.xmin)::text FROM pg_enum e WHERE enumtypid = y.oid) s (state)"
     ))
 }

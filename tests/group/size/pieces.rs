@@ -289,6 +289,16 @@ fn an_attribute_that_is_added_during_a_comparison_is_no_difference() {
 }
 
 #[test]
+fn the_first_attribute_of_a_type_is_no_difference_either() {
+    let init = "CREATE EXTENSION injection_points; CREATE TYPE empty AS ();
+        CREATE TABLE t (id int4 PRIMARY KEY, e empty); INSERT INTO t VALUES (1, '()')";
+    let stop = ("'replication-check-after-types'", true);
+    let sql = "ALTER TYPE empty ADD ATTRIBUTE a int4, ADD ATTRIBUTE b int4";
+    let logs = compare_beside("size-first-attribute", init, stop, sql);
+    assert!(!logs.contains("rows of table public.t differ"), "{logs}");
+}
+
+#[test]
 fn a_label_that_is_renamed_during_a_comparison_is_no_difference() {
     assert_no_difference_beside("size-label", "ALTER TYPE side RENAME VALUE 'left' TO 'l'");
 }
