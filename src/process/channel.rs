@@ -155,8 +155,12 @@ pub fn take_ordered() -> Vec<(u64, bool)> {
 
 /// Asks for versions of columns. The answer to an earlier such request is dropped.
 pub fn request_versions(ticket: u64, highest: u64) -> std::result::Result<(), QueueFull> {
-    VERSIONS.set((ticket, None));
-    hint(ToCoordinator::ColumnVersions { ticket, highest })
+    hint(ToCoordinator::ColumnVersions { ticket, highest }).map(|()| VERSIONS.set((ticket, None)))
+}
+
+/// Whether the last such request has no answer yet.
+pub fn awaits_versions() -> bool {
+    take_versions().is_none() && VERSIONS.get().0 != 0
 }
 
 /// The answer to [`request_versions`], once it has come: the first version, or a refusal. The

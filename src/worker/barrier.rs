@@ -17,6 +17,8 @@ use std::sync::atomic::Ordering;
 /// The tickets of this file's requests count on from here. Those of transactions are lower, so the
 /// answers can't be confused.
 const WAITS: u64 = 1 << 63;
+/// The bits of a ticket below its PID, which has at most 22.
+const WAIT_BITS: u32 = 40;
 
 /// Waits until this member shows everything that the group has committed by now.
 pub fn catch_up() -> Result<()> {
@@ -189,6 +191,7 @@ pub(super) fn await_shown(gid: Gid) -> bool {
 pub(super) fn next_wait() -> u64 {
     state::session(|s| {
         s.waits += 1;
-        WAITS + s.waits
+        // The previous session in this slot may have left an answer behind.
+        WAITS | u64::from(std::process::id()) << WAIT_BITS | s.waits % (1 << WAIT_BITS)
     })
 }

@@ -84,7 +84,8 @@ pub fn statement_begins() {
 /// holder of a lock commits a later version meanwhile, [`next`] asks again.
 pub fn ask_ahead(is_for_new_relation: bool) {
     let has_range = is_for_new_relation && RANGE.with(|range| range.borrow().has_room());
-    if !has_range && come_from_group() {
+    // Answers to statements that have failed must not pile up.
+    if !has_range && come_from_group() && !channel::awaits_versions() {
         AHEAD.set(Request::send(0));
     }
 }

@@ -211,6 +211,28 @@ fn they_come_with_the_locks_of_a_statement() {
 }
 
 #[test]
+fn statements_that_fail_after_they_have_asked_leave_no_answers_behind() {
+    let init = format!("{TABLES}; CREATE ROLE guest");
+    let group = group("versions-unread", 2, &init);
+    if !has_18_7(&group) {
+        return;
+    }
+    let (mut other, mut client) = (group.client(1), group.client(2));
+    let before = change_columns(&mut other, 0);
+    run(
+        &mut client,
+        "SET ROLE guest; DO $$ BEGIN FOR n IN 1..2000 LOOP
+            BEGIN CREATE TABLE public.refused (); EXCEPTION WHEN insufficient_privilege THEN END;
+        END LOOP; END $$; RESET ROLE",
+    );
+    run(&mut other, "BEGIN");
+    let undone = change_columns(&mut other, before);
+    run(&mut other, "ROLLBACK");
+    change_columns(&mut client, undone);
+    group.assert_identical();
+}
+
+#[test]
 fn a_statement_that_has_waited_gets_a_version_of_its_own() {
     support::share_group();
     let group = group("versions-waiter", 2, TABLES);
