@@ -1,5 +1,6 @@
 //! A schema change asks in one request for the names that it is going to make, for its tables, and
-//! for what it drops with them. Its request for versions of columns goes out just before. These are guesses, made without a lock.
+//! for what it drops with them. These are guesses, made without a lock. Its request for versions of
+//! columns goes out just before.
 
 use super::nodes::{node, nodes};
 use super::targets::named_relation;
