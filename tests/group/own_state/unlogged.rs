@@ -36,6 +36,8 @@ fn rows_survive_set_unlogged_and_set_logged_on_any_members() {
     );
     assert_eq!(values(&group, COUNT), ["180", "190", "190"]);
     group.servers[0].stop(StopMode::Immediate).expect("stop");
+    let connected = "SELECT count(*) FROM pg_stat_replication_members WHERE connected";
+    group.await_value(&group.servers[1], connected, 2);
     let unique = "CREATE UNIQUE INDEX CONCURRENTLY ON t (id)";
     let unique = group.client(2).batch_execute(unique).expect_err("away");
     let hint = unique.as_db_error().and_then(|e| e.hint());
