@@ -19,6 +19,7 @@ mod digest;
 mod messages;
 mod pages;
 mod pass;
+mod sql;
 mod stored;
 
 pub use checker::release;

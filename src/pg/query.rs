@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::sys;
 use super::text::c_string;
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, CString, c_int};
 
 pub use sys::PqMark as OutputMark;
 pub use sys::StringInfoData as Message;
@@ -31,6 +31,12 @@ pub fn first(sql: &str) -> Result<Option<String>> {
 /// query reads a user's `table`, the planner evaluates the constant parts of its indexes and
 /// statistics, and does that with the rights of its owner.
 pub fn first_of(sql: &str, table: Option<u32>) -> Result<Option<String>> {
+    let text = first_bytes(sql.as_bytes(), table)?;
+    Ok(text.map(|text| text.to_string_lossy().into_owned()))
+}
+
+/// Like [`first_of`], with the query and its answer in the encoding of the database.
+pub fn first_bytes(sql: &[u8], table: Option<u32>) -> Result<Option<CString>> {
     let sql = c_string(sql)?;
     let text = guard::call(std::ptr::null(), |out, e| {
         // SAFETY: a C string and a place for the answer.
@@ -42,8 +48,7 @@ pub fn first_of(sql: &str, table: Option<u32>) -> Result<Option<String>> {
         }
     })?;
     // SAFETY: null, or a C string in the current memory context.
-    let text = (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) });
-    Ok(text.map(|t| t.to_string_lossy().into_owned()))
+    Ok((!text.is_null()).then(|| unsafe { CStr::from_ptr(text) }.to_owned()))
 }
 
 /// Whether a raw statement is a SELECT, INSERT, UPDATE, DELETE or MERGE. Their effects belong to

@@ -33,6 +33,29 @@ fn log(server: &Server) -> String {
 }
 
 #[test]
+fn names_in_another_encoding_are_compared() {
+    let group = checked_group("checks-encodings");
+    for encoding in ["LATIN1", "SQL_ASCII"] {
+        let name = encoding.to_lowercase();
+        let create =
+            format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING {encoding} LOCALE 'C'");
+        group.execute(1, &create);
+        // In these encodings, the byte is a letter.
+        let tables = r#"DO $$ BEGIN EXECUTE format('CREATE TYPE %1$I AS (%1$I regclass);
+            CREATE TABLE %2$I (%1$I int4 PRIMARY KEY, %2$I %1$I); INSERT INTO %2$I VALUES (1, ROW(1259))',
+            E'gr\xf6\xdfe', E'b\xfccher,%2C'); END $$"#;
+        (group.servers[0].execute(&name, "filling", tables)).expect("tables");
+        let equal = "SELECT count(*) FROM pg_stat_replication_comparisons
+            WHERE schemaname = 'public' AND was_equal";
+        let is_compared = || {
+            let count = local_group::group::query_one::<i64>(&group.servers[0], &name, equal);
+            (count.ok()? == 1).then_some(())
+        };
+        wait_for(TIMEOUT, is_compared).expect(encoding);
+    }
+}
+
+#[test]
 fn all_tables_are_compared_while_they_are_written() {
     let group = checked_group("checks-equal");
     // A member's own settings change how values look.

@@ -50,31 +50,21 @@ const SHAPE: &str = "CASE
 const OWN_XID: &str = "y.oid = 'xid8'::regtype AND (SELECT relname FROM pg_class WHERE oid = a.attrelid) = 'pg_ivm_immv'";
 
 fn fields<E>(relation: &str, row: &str, query: Query<'_, E>) -> Result<Columns, E> {
-    // A name may contain any separator, so it comes in hexadecimal digits.
+    // A name may contain the separator.
     let lines = query(&format!(
-        "SELECT string_agg(CASE WHEN {OWN_XID} THEN 'own 0' ELSE {SHAPE} END || ':' || encode(convert_to(a.attname::text, 'UTF8'), 'hex'), ',' ORDER BY a.attnum)
+        "SELECT string_agg(CASE WHEN {OWN_XID} THEN 'own 0' ELSE {SHAPE} END || ':' || replace(replace(quote_ident(a.attname), '%', '%25'), ',', '%2C'), ',' ORDER BY a.attnum)
          FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid
          WHERE a.attrelid = {relation} AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v'"
     ))?;
     let (mut list, mut has_oids) = (Vec::new(), false);
     for (shape, name) in lines.split(',').filter_map(|line| line.split_once(':')) {
-        let field = format!("{row}.{}", identifier(name));
+        let field = format!("{row}.{}", name.replace("%2C", ",").replace("%25", "%"));
         let replaced = by_oids(shape, &field, query)?;
         has_oids |= replaced.is_some();
         list.push(replaced.unwrap_or(field));
     }
     let list = list.join(", ");
     Ok(Columns { list, has_oids })
-}
-
-/// Quotes a name that is given in hexadecimal digits.
-fn identifier(hex: &str) -> String {
-    let byte = |i| u8::from_str_radix(hex.get(i..i + 2)?, 16).ok();
-    let bytes: Vec<u8> = (0..hex.len()).step_by(2).filter_map(byte).collect();
-    format!(
-        "\"{}\"",
-        String::from_utf8_lossy(&bytes).replace('"', "\"\"")
-    )
 }
 
 /// An expression to print in the place of `value`. `None` if the value's own text will do.

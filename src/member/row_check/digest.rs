@@ -5,6 +5,7 @@
 //! which a piece would end by their places. All members have the same constraints at one GID, which
 //! is not true of indexes.
 
+use super::sql;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{query, shmem, transaction};
 use pgr_core::coordinator::row_check::{DAMAGED, UNKNOWN};
@@ -29,7 +30,7 @@ impl Read {
     /// The result for rows that were read.
     pub fn of(name: String, digest: u64, last_key: Option<Vec<u8>>) -> Read {
         Read {
-            name,
+            name: sql::shown(&name),
             // The other two values have a meaning.
             digest: digest.clamp(1, DAMAGED - 1),
             last_key,
@@ -67,7 +68,7 @@ struct Key {
 impl Key {
     fn of(relation: u32) -> Result<Option<Key>> {
         let list = |item: &str| {
-            query::first(&format!(
+            sql::first(&format!(
                 "SELECT string_agg(format('{item}', a.attname, k.n, format_type(b.oid, -1),
                      ' COLLATE ' || nullif(a.attcollation, 0)::regcollation, k.attnum,
                      ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = b.oid ORDER BY enumsortorder)), ', ' ORDER BY k.n)
@@ -79,7 +80,7 @@ impl Key {
                  HAVING bool_and((b.oid = ANY ('{KEY_TYPES}'::regtype[]) OR y.typtype = 'e') AND a.attnotnull AND NOT EXISTS (
                      SELECT FROM pg_constraint n WHERE (n.conrelid, n.contype, n.conkey[1]) = (c.conrelid, 'n', k.attnum) AND NOT n.convalidated))
                  ORDER BY c.contype, c.conkey LIMIT 1"
-            ))
+            ), None)
         };
         let Some(columns) = list("t.%1$I")? else {
             return Ok(None);
@@ -98,7 +99,9 @@ impl Key {
     /// Hexadecimal digits that differ for keys with another order. Each position begins with them.
     fn mark(&self) -> String {
         let texts = [&self.columns, &self.values, &self.identities].into_iter();
-        let digest = texts.fold(Digest::new(), |digest, text| digest.bytes(text.as_bytes()));
+        let digest = texts.fold(Digest::new(), |digest, text| {
+            digest.bytes(sql::shown(text).as_bytes())
+        });
         format!("{:016x}", digest.finish())
     }
 
@@ -143,11 +146,14 @@ impl Key {
              AND NOT EXISTS (SELECT FROM ONLY {table} u WHERE ROW({others}) = ROW({columns}) AND (u.ctid = t.ctid) IS TRUE)",
             piece.page
         );
-        match query::first_of(&sql, Some(piece.relation))? {
+        match sql::first(&sql, Some(piece.relation))? {
             None => Ok(()),
             Some(row) => Err(PgError::new(
                 "XX002",
-                format!("the key of table {table} lacks the row at {row}"),
+                format!(
+                    "the key of table {} lacks the row at {row}",
+                    sql::shown(table)
+                ),
             )),
         }
     }
@@ -165,18 +171,18 @@ pub(super) fn unreadable(relation: u32) -> PgError {
     guard::internal(format!("table {relation} has no digest"))
 }
 
-/// The name of a table, for queries and messages.
+/// The name of a table, for [`sql::first`].
 pub(super) fn name(relation: u32) -> Result<String> {
-    query::first(&format!(
+    sql::first(&format!(
         "SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
          WHERE c.oid = {relation}"
-    ))?
+    ), None)?
     .ok_or_else(|| unreadable(relation))
 }
 
 /// The hash of a row of a table that is called `t`, and whether it has values by their OIDs.
 pub(super) fn row_hash(relation: u32) -> Result<(String, bool)> {
-    let mut query = |sql: &str| query::first(sql).map(Option::unwrap_or_default);
+    let mut query = |sql: &str| sql::first(sql, None).map(Option::unwrap_or_default);
     let Columns { list, has_oids } = text::columns(relation, &mut query)?;
     let hash = format!("hashtextextended(ROW({list})::text COLLATE \"C\", 0)");
     Ok((hash, has_oids))
@@ -209,7 +215,7 @@ pub(super) fn read(piece: &Piece) -> Result<Read> {
     // Earlier releases print such values by name, so their digests would contradict this one.
     if has_oids && !shmem::group().all_run(Release::V0_3) {
         return Ok(Read {
-            name,
+            name: sql::shown(&name),
             ..Read::without_rows(piece, UNKNOWN)
         });
     }
@@ -233,7 +239,7 @@ pub(super) fn read(piece: &Piece) -> Result<Read> {
             key.backwards,
         ),
     };
-    let answer = query::first_of(&sql, Some(relation))?.unwrap_or_default();
+    let answer = sql::first(&sql, Some(relation))?.unwrap_or_default();
     let mut words = answer.split(' ');
     let digest = words.next().and_then(|word| word.parse::<i64>().ok());
     let last_key = key.as_ref().zip(words.next());

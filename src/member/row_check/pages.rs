@@ -40,7 +40,7 @@ pub(super) fn read(piece: &Piece, mut snapshot: Snapshot) -> Result<Read> {
              WHERE ctid >= '({page},0)' AND ctid < '({},0)' AND ctid <> ALL ('{{{later}}}')",
             pages.end
         );
-        let part = query::first_of(&sql, Some(table))?.and_then(|part| part.parse().ok());
+        let part = super::sql::first(&sql, Some(table))?.and_then(|part| part.parse().ok());
         sum = sum.wrapping_add(part.ok_or_else(unreadable)?);
         if pages.end == end {
             let digest = Digest::new().bytes(&sum.to_le_bytes()).finish();
