@@ -12,13 +12,13 @@ use super::{current, failover, rebuild, shortcuts, two_phase};
 use crate::member::helpers::system_views;
 use crate::member::prepared;
 use crate::member::resync::inherited;
-use crate::pg::guard::{self, Result, internal};
+use crate::pg::guard::{self, PgError, Result, internal};
 use crate::pg::heap::Context;
 use crate::pg::replorigin::OriginSession;
 use crate::pg::{self, backend, crash_mark, elog, guc, latch, notify, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::wait::{self, Topic, Wait};
-use crate::process::{commit_order, databases, launchers, lost_xids};
+use crate::process::{commit_order, databases, disks, launchers, lost_xids};
 use crate::worker::{abort_request, fresh};
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::datadir::crashes::{CRASHES_MAX, Crashes};
@@ -37,6 +37,9 @@ const LACK_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a helper without work keeps statistics to itself. It is PostgreSQL's shortest time
 /// between two reports, so a busy helper seldom has to force one.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
+
+/// Why a helper that waits for its turn rolls back.
+const GIVES_WAY: &str = "an earlier transaction lacks resources";
 
 /// Enters the database. Returns false if the helper belongs in another one.
 fn enter(number: u32, database: u32) -> Result<bool> {
@@ -221,6 +224,9 @@ impl Helper {
         wait_for(request.depends_on.max(before), || Ok(()))?;
         crash_mark::applies(request.gid, request.gid);
         let done = loop {
+            if disks::is_lacking() {
+                wait_for(Gid(request.gid.0 - 1), || Ok(()))?;
+            }
             let kept = !self.tables.is_empty();
             current::apply(&request);
             set_aside::take_failed();
@@ -229,7 +235,8 @@ impl Helper {
             let Err(error) = done else { break Ok(()) };
             // A transaction with a lower GID needed a lock that this one held. Begin again after
             // it.
-            let gave_way = error.sqlstate() == "40001" && abort_request::is_made();
+            let gave_way = error.sqlstate() == "40001"
+                && (abort_request::is_made() || error.message() == GIVES_WAY);
             let report = (error.sqlstate(), error.message());
             self.roll_back()?;
             if is_committed(&request) {
@@ -424,7 +431,11 @@ pub fn pre_commit() -> Result<bool> {
         if logged.passed() >= gid {
             return Err(internal(format!("transaction {gid} is committed already")));
         }
-        Ok(commit_order::has_turn(logged, gid))
+        match commit_order::has_turn(logged, gid) {
+            // Its locks may be what an earlier transaction has no room for.
+            false if disks::is_lacking() => Err(PgError::new("40001", GIVES_WAY)),
+            has_turn => Ok(has_turn),
+        }
     })?;
     notify::queue_ordered(&mut 0)?;
     notify::set_sender(0);

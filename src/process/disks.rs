@@ -62,7 +62,9 @@ pub fn note_lack(gid: Gid, sqlstate: &str) {
     }
 }
 
-fn is_lacking() -> bool {
+/// Whether a helper has lacked a resource for a transaction that is not committed yet.
+#[must_use]
+pub fn is_lacking() -> bool {
     Gid(shmem::reports().lacking_gid.load(Ordering::SeqCst)) > shmem::order().shown()
 }
 

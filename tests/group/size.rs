@@ -46,6 +46,23 @@ fn for_each_table(sql: &str) -> String {
 }
 
 #[test]
+fn later_helpers_give_way_if_the_lock_table_has_room_for_one_transaction_only() {
+    let mut options = options(3);
+    options.configuration += "max_locks_per_transaction = 10\nmax_connections = 20\n";
+    let each = |sql: &str| {
+        format!("DO $$ BEGIN FOR i IN 1..1800 LOOP EXECUTE format('{sql}', i); END LOOP; END $$")
+    };
+    let create = each("CREATE TABLE t%s (v int4)").replace("END LOOP", "COMMIT; END LOOP");
+    let group = group_with("size-rivals", options, &create);
+    group.servers[2].kill().expect("kill");
+    for _ in 0..12 {
+        group.execute(1, &each("INSERT INTO t%s SELECT generate_series(1, 10)"));
+    }
+    group.start(3);
+    assert_eq!(value(&group, 3, "SELECT count(*) FROM t1800"), 120);
+}
+
+#[test]
 fn a_transaction_over_many_tables_needs_no_more_locks_where_it_is_applied() {
     let group = group_with_many_tables("size-tables");
     let insert = |from: u32, to: u32| {
