@@ -179,6 +179,9 @@ pub enum Command {
         /// Seconds to wait for sessions to end, and for --to to catch up
         #[arg(long, default_value_t = 60)]
         timeout: u64,
+        /// Write rows as the superuser, and not as the owners of their tables
+        #[arg(long)]
+        run_as_owner: bool,
     },
     /// Kill every process of a member (kill -9)
     Kill(Member),
@@ -460,6 +463,8 @@ pub struct Backups {
 pub enum MoveStep {
     /// Close --to for clients, copy the rows, and let changes follow
     Start,
+    /// Show which end is open, and fail if the other one does not follow it
+    Status,
     /// Compare all rows; clients are kept out only while both ends take a snapshot
     Compare,
     /// Close --from, carry the sequences over, let changes flow back, and open --to

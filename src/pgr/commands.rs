@@ -125,7 +125,8 @@ pub fn run(command: Command) -> Result<ExitCode> {
             from,
             to,
             timeout,
-        } => moving::run(step, &from, &to, Duration::from_secs(timeout))?,
+            run_as_owner,
+        } => moving::run(step, &from, &to, Duration::from_secs(timeout), run_as_owner)?,
         Command::Kill(m) => LocalGroup::open(&m.dir.dir)?.member(m.member)?.kill()?,
         Command::Stop(m) => stop(LocalGroup::open(&m.dir.dir)?.member(m.member)?)?,
         Command::Start(m) => {

@@ -12,6 +12,7 @@ old='port=28600 dbname=app'
 first="$three port=28601,28602,28603"
 second="$three port=28611,28612,28613"
 export FROM=$old TO=$first
+writable=options=-cdefault_transaction_read_only=off
 sql() { "$bin/psql" -XqAt -v ON_ERROR_STOP=1 "$1" -c "$2"; }
 explain() { tail -n 15 "$place"/*.log; }
 
@@ -24,7 +25,6 @@ CREATE VIEW between_them AS SELECT 0 AS bid;
 CREATE MATERIALIZED VIEW outer_view AS TABLE between_them;
 CREATE MATERIALIZED VIEW inner_view AS SELECT bid FROM pgbench_branches;
 CREATE OR REPLACE VIEW between_them AS TABLE inner_view;
-CREATE UNLOGGED TABLE cache (id int4 PRIMARY KEY);
 SQL
 step "there is an old server" run '
 	"$OLD/initdb" -N -D old -U postgres --locale=C.UTF-8 -A scram-sha-256 \
@@ -93,10 +93,9 @@ step "there is no switch before the start" fails_with 'gets no rows' Switch
 sql "$old" 'ALTER TABLE pgbench_history REPLICA IDENTITY FULL'
 sql "$first dbname=postgres" 'DROP DATABASE app (FORCE)'
 step "the schema and the rows move" follow "Schema and rows"
-check "what stays behind is named" grep -q 'not moved: .*public.cache' "$work/log"
-sql "$first" 'UPDATE part SET x = x + 0.5 WHERE id = 1'
+sql "$first $writable" 'UPDATE part SET x = x + 0.5 WHERE id = 1'
 step "the comparison finds one changed value" fails_with 'DIFFERENT: public.part ([^,]*$' Compare
-sql "$first" 'UPDATE part SET x = x - 0.5 WHERE id = 1'
+sql "$first $writable" 'UPDATE part SET x = x - 0.5 WHERE id = 1'
 step "without it the ends are equal" measured Compare
 
 superuser() {
@@ -104,10 +103,10 @@ superuser() {
 	grep -q "superusers can't be kept out" "$work/log" && gives 50 limit "$old"
 }
 step "a superuser's session prevents the switch" superuser
-sql "$first" 'ALTER SEQUENCE "it'\''s Odd_id_seq" MAXVALUE 2'
+sql "$first $writable" 'ALTER SEQUENCE "it'\''s Odd_id_seq" MAXVALUE 2'
 given_up() { fails_with 'out of bounds' Switch && gives 0 limit "$first" && writes_on; }
 step "a switch that fails opens the old server again" given_up
-sql "$first" 'ALTER SEQUENCE "it'\''s Odd_id_seq" NO MAXVALUE'
+sql "$first $writable" 'ALTER SEQUENCE "it'\''s Odd_id_seq" NO MAXVALUE'
 
 step "the clients switch to the group" switched Switch "$old" "$first"
 step "its materialized views are filled" gives 5 sql "$first" 'SELECT count(*) FROM outer_view'

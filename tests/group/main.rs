@@ -38,6 +38,7 @@ mod large_objects;
 mod leader;
 mod leaving;
 mod libraries;
+mod live_moves;
 mod load;
 mod locks;
 mod maintenance;

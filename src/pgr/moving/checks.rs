@@ -1,12 +1,19 @@
 //! What would break a move, or the application during it.
 
 use super::contents::TABLES;
-use super::end::MoveSide;
+use super::end::{MoveSide, THIS_DATABASE};
 use local_group::Result;
 use std::collections::BTreeSet;
 
+/// From version 16 on, a subscription writes as the owner of a table, and refuses policies.
+const FORCES_SECURITY: &str = "relrowsecurity AND relforcerowsecurity
+    AND current_setting('server_version_num')::int4 >= 160000
+    AND relowner NOT IN (SELECT oid FROM pg_roles WHERE rolsuper OR rolbypassrls)";
+const FORCED_SECURITY: &str = "tables with FORCE ROW LEVEL SECURITY need --run-as-owner, \
+    with which the triggers and index functions of all tables run as a superuser";
+
 /// Both ends publish at some time, so both must be fit for that.
-pub fn fit(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
+pub fn fit(from: &mut MoveSide, to: &mut MoveSide, runs_as_owner: bool) -> Result<()> {
     let keyless =
         format!("{TABLES} AND relreplident <> 'f' AND pg_get_replica_identity_index(oid) IS NULL");
     for end in [&mut *from, &mut *to] {
@@ -17,11 +24,23 @@ pub fn fit(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
         }
         let what = "UPDATE and DELETE would fail without a primary key or REPLICA IDENTITY FULL";
         end.refuse(what, &keyless)?;
+        if !runs_as_owner {
+            end.refuse(FORCED_SECURITY, &format!("{TABLES} AND {FORCES_SECURITY}"))?;
+        }
     }
+    all_can_move(from)?;
     let relations = "SELECT oid::regclass FROM pg_class WHERE relkind IN ('r', 'S', 'm')
         AND relpersistence <> 't' AND oid >= 16384
         AND relnamespace::regnamespace::text <> 'pgr_move'";
-    let [here, there] = [from.list(relations)?, to.list(relations)?].map(BTreeSet::from_iter);
+    let columns = format!(
+        "SELECT format('%s.%I', attrelid::regclass, attname) FROM pg_attribute
+         WHERE attrelid IN ({relations} AND relkind = 'r') AND attnum > 0 AND NOT attisdropped"
+    );
+    (([relations, &columns]).iter()).try_for_each(|names| have_equal(from, to, names))
+}
+
+fn have_equal(from: &mut MoveSide, to: &mut MoveSide, names: &str) -> Result<()> {
+    let [here, there] = [from.list(names)?, to.list(names)?].map(BTreeSet::from_iter);
     match Vec::from_iter(here.symmetric_difference(&there).cloned()).join(", ") {
         names if names.is_empty() => Ok(()),
         names => Err(to.error(format!("the schemas differ, only one end has: {names}"))),
@@ -54,13 +73,59 @@ pub fn being_copied(from: &mut MoveSide, to: &mut MoveSide) -> Result<Vec<String
     to.list(&format!("{subscribed} AND srsubstate <> 'r' ORDER BY 1"))
 }
 
-/// Names what logical replication leaves out.
-pub fn print_unmoved(from: &mut MoveSide) -> Result<()> {
-    let unmoved = "SELECT 'the rows of unlogged table ' || oid::regclass FROM pg_class
-        WHERE relkind = 'r' AND relpersistence = 'u' UNION ALL
-        SELECT count(*) || ' large objects' FROM pg_largeobject_metadata HAVING count(*) > 0";
-    for what in from.list(unmoved)? {
-        println!("not moved: {what}");
+/// Refuses what logical replication leaves out.
+pub fn all_can_move(from: &mut MoveSide) -> Result<()> {
+    from.refuse(
+        "the rows of unlogged tables can't be moved; run ALTER TABLE ... SET LOGGED on these",
+        "SELECT oid::regclass FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u'",
+    )?;
+    from.refuse(
+        "large objects can't be moved while clients write; use a dump, because there are",
+        "SELECT count(*) FROM pg_largeobject_metadata HAVING count(*) > 0",
+    )
+}
+
+/// Watches whether a subscription's workers fail again and again.
+pub struct Errors {
+    servers: Vec<MoveSide>,
+    before: u64,
+}
+
+impl Errors {
+    /// Workers begin again after five seconds. Fewer errors than this may pass by themselves.
+    const PASSING: u64 = 3;
+
+    pub fn watch(subscriber: &mut MoveSide) -> Result<Errors> {
+        let mut errors = Errors {
+            servers: subscriber.servers()?,
+            before: 0,
+        };
+        errors.forget().map(|()| errors)
     }
-    Ok(())
+
+    /// Called when there is progress.
+    pub fn forget(&mut self) -> Result<()> {
+        self.count().map(|count| self.before = count)
+    }
+
+    /// Fails if the subscription does not get on with `work`.
+    pub fn check(&mut self, work: &str) -> Result<()> {
+        if self.count()? < self.before + Self::PASSING {
+            return Ok(());
+        }
+        Err(self.servers[0].error(format!(
+            "the subscription fails again and again {work}; \
+             the server's log has the error, in a group that of the leader"
+        )))
+    }
+
+    fn count(&mut self) -> Result<u64> {
+        let sql = format!(
+            "SELECT apply_error_count + sync_error_count FROM pg_stat_subscription_stats
+             JOIN pg_subscription s ON s.oid = subid
+             WHERE (s.subname, subdbid) = ('pgr_move', {THIS_DATABASE})"
+        );
+        let counts = self.servers.iter_mut().map(|server| server.value(&sql));
+        counts.map(|count| Ok(count?.parse().unwrap_or(0))).sum()
+    }
 }

@@ -14,7 +14,7 @@ const SETTINGS: &str = "SELECT set_config(name, value, false) FROM pg_settings J
     ('extra_float_digits', '3'), ('bytea_output', 'hex'), ('application_name', 'pgr move'),
     ('statement_timeout', '0'), ('transaction_timeout', '0'), ('idle_session_timeout', '0'),
     ('idle_in_transaction_session_timeout', '0'), ('synchronous_commit', 'on'),
-    ('replication_maintenance', 'member')
+    ('replication_maintenance', 'member'), ('default_transaction_read_only', 'off')
     ) wanted(name, value) USING (name)";
 
 pub const THIS_DATABASE: &str = "(SELECT oid FROM pg_database WHERE datname = current_database())";
@@ -94,15 +94,18 @@ impl MoveSide {
         self.holds("datconnlimit = 0 FROM pg_database WHERE datname = current_database()")
     }
 
-    pub fn set_limit(&mut self, limit: &str) -> Result<()> {
+    /// The limit does not hold for superusers and for jobs in the server, so those can only read.
+    fn set_access(&mut self, limit: &str, writes: &str) -> Result<()> {
         let name = identifier(&self.value("SELECT current_database()")?);
-        self.execute(&format!("ALTER DATABASE {name} CONNECTION LIMIT {limit}"))
+        self.execute(&format!(
+            "ALTER DATABASE {name} CONNECTION LIMIT {limit}; ALTER DATABASE {name} {writes}"
+        ))
     }
 
     /// Lets clients in, as many as before the move.
     pub fn open(&mut self) -> Result<()> {
         let limit = self.value("SELECT connection_limit FROM pgr_move.state")?;
-        self.set_limit(&limit)
+        self.set_access(&limit, "RESET default_transaction_read_only")
     }
 
     /// Keeps new clients out, and ends the sessions of all servers.
@@ -118,7 +121,7 @@ impl MoveSide {
                 &superusers,
             )?;
         }
-        self.set_limit("0")?;
+        self.set_access("0", "SET default_transaction_read_only = on")?;
         // A login that has read the old limit has this lock until it shows as a client.
         let logins = format!(
             "SELECT virtualtransaction FROM pg_locks WHERE mode = 'RowExclusiveLock'

@@ -1,5 +1,6 @@
 //! The steps of a move. Each can be repeated after an interruption.
 
+use super::checks::Errors;
 use super::end::{MoveSide, THIS_DATABASE};
 use super::{checks, contents};
 use crate::arguments::MoveStep;
@@ -15,22 +16,38 @@ const OWN_OBJECTS: &str = "DROP SCHEMA IF EXISTS pgr_move CASCADE; CREATE SCHEMA
     CREATE TABLE pgr_move.state (mark uuid PRIMARY KEY, connection_limit int4 NOT NULL);
     DROP PUBLICATION IF EXISTS pgr_move; CREATE PUBLICATION pgr_move FOR ALL TABLES";
 const MARK: &str = "SELECT mark FROM pgr_move.state";
+/// Whether the move has begun with `--run-as-owner`, which also holds for the way back.
+const RUNS_AS_OWNER: &str = "EXISTS (SELECT FROM pg_namespace
+    WHERE nspname = 'pgr_move' AND obj_description(oid, 'pg_namespace') = 'run_as_owner')";
+/// The database's own value would be lost when it is opened.
+const IS_READ_ONLY: &str = "EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase,
+    unnest(setconfig) s WHERE (datname, setrole) = (current_database(), 0) AND s = 'default_transaction_read_only=on')";
 const NO_MOVE: &str = "it gets no rows from --from; `pgr move start` begins a move";
 
 struct Move {
     from: MoveSide,
     to: MoveSide,
     timeout: Duration,
+    runs_as_owner: bool,
 }
 
-pub fn run(step: MoveStep, from: &str, to: &str, timeout: Duration) -> Result<()> {
+pub fn run(
+    step: MoveStep,
+    from: &str,
+    to: &str,
+    timeout: Duration,
+    runs_as_owner: bool,
+) -> Result<()> {
     let mut this = Move {
         from: MoveSide::connect("--from", from)?,
         to: MoveSide::connect("--to", to)?,
         timeout,
+        runs_as_owner,
     };
+    this.runs_as_owner |= this.from.holds(RUNS_AS_OWNER)? || this.to.holds(RUNS_AS_OWNER)?;
     match step {
         MoveStep::Start => this.start(from),
+        MoveStep::Status => this.status(),
         MoveStep::Compare => this.compare(),
         MoveStep::Switch => this.switch(to),
         MoveStep::Finish => this.finish(),
@@ -39,31 +56,42 @@ pub fn run(step: MoveStep, from: &str, to: &str, timeout: Duration) -> Result<()
 
 impl Move {
     fn start(&mut self, source: &str) -> Result<()> {
-        let Move { from, to, timeout } = self;
+        let Move {
+            from,
+            to,
+            timeout,
+            runs_as_owner,
+        } = self;
         if !to.subscribes()? {
-            if from.subscribes()? || from.is_closed()? {
-                return Err(
-                    from.error("the database is closed to clients, or the target of a move")
-                );
+            if from.subscribes()? || from.is_closed()? || from.holds(IS_READ_ONLY)? {
+                return Err(from.error(
+                    "the database is closed to clients, read-only, or the target of a move",
+                ));
             }
-            checks::fit(from, to)?;
+            checks::fit(from, to, *runs_as_owner)?;
             checks::is_empty(to)?;
             to.close(*timeout)?;
             // The first look keeps a database in use from being closed; only this one is final.
             checks::is_empty(to)?;
             to.execute(OWN_OBJECTS)?;
+            if *runs_as_owner {
+                to.execute("COMMENT ON SCHEMA pgr_move IS 'run_as_owner'")?;
+            }
             from.execute(&format!(
                 "{OWN_OBJECTS}; INSERT INTO pgr_move.state
                  SELECT gen_random_uuid(), datconnlimit
                  FROM pg_database WHERE oid = {THIS_DATABASE}"
             ))?;
-            subscribe(to, from, source, true)?;
+            subscribe(to, from, source, true, *runs_as_owner)?;
         }
-        checks::print_unmoved(from)?;
-        let (begun, mut said) = (Instant::now(), 0);
+        let (begun, mut said, mut errors) = (Instant::now(), 0, Errors::watch(to)?);
         while let tables @ [first, ..] = &checks::being_copied(from, to)?[..] {
             if std::mem::replace(&mut said, tables.len()) != tables.len() {
                 println!("tables left to copy: {said}, such as {first}");
+                errors.forget()?;
+            }
+            if let Err(error) = errors.check(&format!("to copy {}", tables.join(", "))) {
+                return checks::fit(from, to, *runs_as_owner).and(Err(error));
             }
             std::thread::sleep(pause_after(begun));
         }
@@ -71,6 +99,23 @@ impl Move {
             server.execute("ANALYZE")?;
         }
         println!("all tables are copied, and changes follow");
+        Ok(())
+    }
+
+    /// Fails if a switch could not begin.
+    fn status(&mut self) -> Result<()> {
+        if self.from.subscribes()? {
+            std::mem::swap(&mut self.from, &mut self.to);
+        }
+        for end in [&mut self.from, &mut self.to] {
+            let state = if end.is_closed()? { "closed" } else { "open" };
+            println!("{} is {state}", end.flag);
+        }
+        self.check_fit()?;
+        let begun = Instant::now();
+        self.catch_up()?;
+        let (from, to, seconds) = (self.from.flag, self.to.flag, begun.elapsed().as_secs_f64());
+        println!("{to} follows {from}, and is {seconds:.1} s behind");
         Ok(())
     }
 
@@ -96,24 +141,29 @@ impl Move {
         let mut begun = Instant::now();
         if self.to.subscribes()? {
             self.check_following()?;
-            checks::print_unmoved(&mut self.from)?;
             self.check_way_back(target)?;
             contents::refresh_views(&mut self.from, &mut self.to)?;
             self.catch_up()?;
             begun = Instant::now();
             self.with_source_closed(|this| {
+                checks::fit(&mut this.from, &mut this.to, this.runs_as_owner)?;
                 contents::carry_sequences(&mut this.from, &mut this.to)
             })?;
             self.to
                 .execute("DROP SUBSCRIPTION pgr_move")
                 .inspect_err(say_closed)?;
         }
-        let Move { from, to, .. } = self;
+        let Move {
+            from,
+            to,
+            runs_as_owner,
+            ..
+        } = self;
         if !from.subscribes()? {
             if !(from.is_closed()? && to.is_closed()? && from.value(MARK)? == to.value(MARK)?) {
                 return Err(to.error(NO_MOVE));
             }
-            subscribe(from, to, target, false).inspect_err(say_closed)?;
+            subscribe(from, to, target, false, *runs_as_owner).inspect_err(say_closed)?;
         } else if !to.is_closed()? {
             println!("--to is open already");
             return Ok(());
@@ -142,16 +192,21 @@ impl Move {
         Ok(())
     }
 
-    fn check_following(&mut self) -> Result<()> {
+    fn check_fit(&mut self) -> Result<()> {
         if !self.to.subscribes()? {
             return Err(self.to.error(NO_MOVE));
         }
-        checks::fit(&mut self.from, &mut self.to)?;
+        checks::fit(&mut self.from, &mut self.to, self.runs_as_owner)?;
         if let Some(table) = checks::being_copied(&mut self.from, &mut self.to)?.first() {
             return Err(self
                 .to
                 .error(format!("table {table} is still being copied")));
         }
+        Ok(())
+    }
+
+    fn check_following(&mut self) -> Result<()> {
+        self.check_fit()?;
         // An interrupted DROP SUBSCRIPTION leaves that of a group disabled.
         self.to.execute("ALTER SUBSCRIPTION pgr_move ENABLE")?;
         self.catch_up()
@@ -182,7 +237,13 @@ impl Move {
     fn catch_up(&mut self) -> Result<()> {
         let renew = "UPDATE pgr_move.state SET mark = gen_random_uuid() RETURNING mark";
         let (mark, begun) = (self.from.value(renew)?, Instant::now());
+        let mut errors = None;
         while mark.is_empty() || self.to.value(MARK)? != mark {
+            match &mut errors {
+                None if begun.elapsed() < Duration::from_secs(1) => {}
+                None => errors = Some(Errors::watch(&mut self.to)?),
+                Some(errors) => errors.check("to apply a change")?,
+            }
             if begun.elapsed() > self.timeout {
                 return Err(self
                     .to
@@ -205,6 +266,7 @@ fn subscribe(
     publisher: &mut MoveSide,
     connection: &str,
     copies: bool,
+    runs_as_owner: bool,
 ) -> Result<()> {
     let slot = format!(
         "pgr_move_{}",
@@ -216,11 +278,18 @@ fn subscribe(
          WHERE slot_name = '{slot}'"
     ))?;
     let (connection, fails_over) = way_to(publisher, connection, subscriber)?;
+    // Earlier versions always do that.
+    let has_choice = subscriber.holds("current_setting('server_version_num')::int4 >= 160000")?;
     subscriber.execute(&format!(
         "CREATE SUBSCRIPTION pgr_move CONNECTION {} PUBLICATION pgr_move
-         WITH (slot_name = '{slot}', copy_data = {copies}{})",
+         WITH (slot_name = '{slot}', copy_data = {copies}{}{})",
         literal(&connection),
-        if fails_over { ", failover = true" } else { "" }
+        if fails_over { ", failover = true" } else { "" },
+        if runs_as_owner && has_choice {
+            ", run_as_owner = true"
+        } else {
+            ""
+        }
     ))
 }
 
@@ -249,6 +318,8 @@ fn way_to(
     if fails_over {
         way = way
             .with("target_session_attrs", "read-write")
+            // The publisher may be closed.
+            .with("options", "-c default_transaction_read_only=off")
             .with("load_balance_hosts", "random");
     }
     Ok((way.to_text(), fails_over))
