@@ -27,7 +27,7 @@ pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
         return start_stop::check_no_group();
     }
     let mut wanted = Vec::new();
-    let all = "SELECT string_agg(oid::text, ' ' ORDER BY oid) FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
+    let all = "SELECT string_agg(oid::text, ' ' ORDER BY oid) FROM pg_database WHERE datname <> 'template0' AND datconnlimit <> -2";
     for oid in query::first(all)?
         .unwrap_or_default()
         .split(' ')
@@ -101,6 +101,7 @@ pub fn add_current() -> Result<()> {
     check()?;
     databases::check_room()?;
     let _guard = MembershipGuard::take()?;
+    local_objects::make_logged()?;
     system_views::create_all()?;
     start_stop::next_transaction()?;
     assert_eq!(

@@ -14,18 +14,11 @@ use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId};
 use pgr_core::limits::GROUP_NAME_BYTES_MAX;
 use pgr_core::mode::Release;
-use pgr_core::runtime::resolve;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::ffi::{CStr, c_int};
-use std::io;
-use std::net::TcpStream;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 pub(super) mod suitable;
-
-/// How long to wait for an answer of another member's host.
-const HOST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// ALTER DATABASE `name` START REPLICATION IN GROUP `group` [USING `gcs`].
 ///
@@ -58,6 +51,9 @@ pub(super) fn check_start(group: &CStr, gcs: Option<&CStr>) -> Result<String> {
             .hint("Set \"replication_gcs\" in postgresql.conf and restart the server, or leave out USING."));
     }
     check_wal_level()?;
+    if guc::awaits_standby() {
+        return Err(crate::worker::durability::no_standbys());
+    }
     let group = group.to_string_lossy().into_owned();
     if group.len() > GROUP_NAME_BYTES_MAX || group.is_empty() {
         return Err(PgError::new(
@@ -79,12 +75,13 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     if let Some(place) = site::answers_elsewhere(group) {
         return Err(PgError::new("55000", format!("this server has left replication group \"{group}\", which goes on without it"))
             .detail(format!("A member of it answers at {place}."))
-            .hint(format!("To take part again, replace this server's data directory by a base backup of a member, set \"seeds={place}\" in \"replication_gcs\" and start it. For a group of its own choose another name.")));
+            .hint("To take part again, empty this server's data directory and run pgr join. For a group of its own choose another name."));
     }
     if left::has(database) {
         left::allow_writes()?;
     }
     databases::unmark_all()?;
+    super::local_objects::make_logged()?;
     system_views::create_all()?;
     let mut id = 0;
     // SAFETY: a place for eight bytes.
@@ -126,6 +123,7 @@ pub(super) fn close_for_start(database: u32) -> Result<Starting> {
     // SAFETY: the transaction holds no lock that another one could wait for.
     guard::call0(|e| unsafe { sys::pgr_shim_wait_for_transactions(e) })?;
     suitable::check()?;
+    suitable::check_logged()?;
     settle_sequences()?;
     starting.close()?;
     // The group's log doesn't contain what was committed without the group.
@@ -227,12 +225,6 @@ pub fn stop(name: &CStr, top_level: bool) -> Result<()> {
             Leaving::NoMajority => {}
         }
     }
-    if others_are_down() {
-        leave(ToCoordinator::AbandonGroup, "stop replication")?;
-        left::allow_writes()?;
-        warn_of_loss();
-        return Ok(());
-    }
     let message = "cannot leave the replication group without a majority of its members";
     let name = name.to_string_lossy();
     let error = PgError::new("55000", message).hint(format!(
@@ -278,21 +270,6 @@ fn leave_unconfigured() -> Result<()> {
     })
 }
 
-/// Whether no other member's server runs, as far as their hosts say. Then nobody goes on with the
-/// group. A host that does not answer says nothing.
-fn others_are_down() -> bool {
-    let me = shmem::group().member.load(Ordering::Relaxed);
-    let mut others = shmem::reports().members.get();
-    others.retain(|m| u32::from(m.id.0) != me);
-    let is_down = |address: &str| {
-        resolve::first(address)
-            .and_then(|address| TcpStream::connect_timeout(&address, HOST_TIMEOUT))
-            .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
-    };
-    // A server that has just started does not know the members yet.
-    !others.is_empty() && others.iter().all(|m| is_down(&m.address))
-}
-
 fn warn_of_loss() {
     elog::log(
         sys::WARNING,
@@ -305,7 +282,7 @@ fn tell_of_no_writes(name: &CStr) {
     elog::log(
         sys::NOTICE,
         &format!(
-            "database \"{name}\" takes no writes from now on, until ALTER DATABASE \"{name}\" ALLOW WRITES"
+            "database \"{name}\" is closed to clients from now on, until ALTER DATABASE \"{name}\" ALLOW WRITES"
         ),
     );
 }

@@ -80,7 +80,7 @@ pub const LOG_KEEP_BYTES: usize = 1 << 30;
 pub const LOG_SEGMENTS_READ: usize = 64;
 /// A member that catches up takes no deliveries while so many changesets wait for a helper.
 pub const BACKLOG_MAX: usize = 256 << 10;
-/// How long a base backup can ask for the group's secret, in seconds.
+/// How long a server with an invitation can ask for the group's secret, in seconds.
 pub const INVITATION_SECONDS: u32 = 3 * 86_400;
 /// Maximum number of connections that have not authenticated yet.
 pub const HALF_OPEN_MAX: usize = 16;

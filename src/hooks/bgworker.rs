@@ -5,7 +5,7 @@ use crate::member::resync::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
 use crate::process::wait::{Topic, Wait};
-use crate::process::{databases, disks, drain, membership};
+use crate::process::{databases, disks, drain, left, membership};
 use crate::utility::classify;
 use pgr_core::datadir::diverged;
 use pgr_core::datadir::resync_files::{self, Adoption};
@@ -101,6 +101,10 @@ pub fn gate() -> Result<()> {
     if !client || decoding::is_in_recovery() {
         return Ok(());
     }
+    membership::set_monitor(crate::pg::databases::is_monitor()?);
+    if left::has(mine) && !membership::may_see_old_data() {
+        return Err(left::closed());
+    }
     if !databases::is_replicated(mine) {
         return inherited::check_entry(mine);
     }
@@ -125,6 +129,14 @@ pub fn gate() -> Result<()> {
     }
     drain::enter();
     if let Some(why) = obstacle_to_writes() {
+        if shmem::lock_state().mode().refuses_stale_reads() && !membership::may_see_old_data() {
+            let message = "this member can't tell whether a role may still log in";
+            return Err(PgError::new("57P03", message)
+                .detail(format!(
+                    "It admits only superusers and members of pg_monitor, because {why}."
+                ))
+                .hint("Connect to another member of the group."));
+        }
         backend::set_default_read_only(true)?;
         set_read_only(true);
         elog::log(

@@ -22,6 +22,13 @@ unsafe extern "C" fn pgr_alter_group(name: *const c_char, value: *const c_char) 
 }
 
 #[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_alters_member(name: *const c_char, value: *const c_char) {
+    // SAFETY: PostgreSQL passes C strings, or null.
+    let (name, value) = unsafe { (text::optional(name), text::optional(value)) };
+    boundary(|| utility::configuration::alters_member(name, value));
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_altered_member(name: *const c_char) {
     // SAFETY: PostgreSQL passes a C string, or null.
     let name = unsafe { text::optional(name) };

@@ -48,6 +48,11 @@ unsafe extern "C" fn pgr_start_server_replication(arguments: *const sys::List) {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_opens_large_object() {
+    boundary(classify::stale_reads::check_large_object);
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_shares_unlogged() -> bool {
     boundary_nofail(|| guc::shares_unlogged().unwrap_or_else(databases::is_whole_server))
 }

@@ -159,24 +159,6 @@ unsafe extern "C" fn pgr_do_leaves_out(file: *const c_char) -> bool {
     boundary_nofail(|| backup::leaves_out(&file.to_string_lossy()))
 }
 
-thread_local! {
-    /// Valid until the next call.
-    static INVITATION: RefCell<CString> = RefCell::default();
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_invitation() -> *const c_char {
-    boundary(|| {
-        let Some(text) = backup::invitation()? else {
-            return Ok(std::ptr::null());
-        };
-        Ok(INVITATION.with_borrow_mut(|kept| {
-            *kept = CString::new(text).unwrap_or_default();
-            kept.as_ptr()
-        }))
-    })
-}
-
 /// default_transaction_read_only is on for the session; see postgres_r.h.
 #[unsafe(no_mangle)]
 pub static mut pgr_is_read_only: bool = false;

@@ -9,6 +9,7 @@ use crate::process::announce::announce;
 use crate::process::{databases, left, membership};
 use pgr_core::datadir::database_list::List;
 use pgr_core::datadir::group_file::{DIR, State};
+use pgr_core::datadir::join_signal;
 use pgr_core::datadir::left_group::Left;
 use pgr_core::datadir::{crashes, diverged, resync_files};
 use pgr_core::group_state::GroupState;
@@ -49,6 +50,7 @@ pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()>
         let failed = |e: std::io::Error| e.to_string();
         start::forget(&data_dir.join(DIR)).map_err(|e| e.to_string())?;
         forget_failures().map_err(failed)?;
+        join_signal::settle(data_dir).map_err(failed)?;
         if let Some(invitation) = invitation {
             backup::accept(&options.secret, invitation).map_err(failed)?;
         }

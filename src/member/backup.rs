@@ -1,18 +1,17 @@
-//! What base backups have of the group's secret. The secret allows anything on every member, and
-//! backups are kept for long. So they have an invitation in its place. With that a copy asks a
-//! member for the secret when it joins.
+//! Keeps the group's secret out of base backups, and invites new members. The secret allows
+//! anything on every member, and backups are kept for long. So a superuser asks for an invitation,
+//! with which a new server gets the secret from a member.
 
 use super::trust;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
-use crate::process::databases;
 use pgr_core::datadir::group_file::{self, INVITATION};
+use pgr_core::datadir::join_signal;
 use pgr_core::gcs::egcs::invitation;
 use pgr_core::gcs::egcs::secret::Secret;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::gcs::options;
 use pgr_core::limits::INVITATION_SECONDS;
-use pgr_core::mode::Release;
 use pgr_core::runtime::peers::now;
 use pgr_core::runtime::secret;
 use std::fs::{self, File};
@@ -34,41 +33,20 @@ fn without_dots(path: &Path) -> PathBuf {
     path.components().filter(is_name).collect()
 }
 
-/// The place of the secret, if base backups are made without it.
-fn left_out() -> Option<PathBuf> {
-    shmem::try_shared()?;
-    // An earlier release can't use an invitation.
-    let all_know = shmem::group().all_run(Release::V0_2);
-    if !databases::has_group() || !all_know || guc::secret_in_backups() {
-        return None;
-    }
-    let options = options::parse(&guc::gcs()?).ok()??;
-    place(&options.secret)
+fn own_secret() -> Option<PathBuf> {
+    place(&options::parse(&guc::gcs()?).ok()??.secret)
 }
 
 /// Whether a base backup is made without this file of the data directory.
 pub fn leaves_out(file: &str) -> bool {
     let file = without_dots(Path::new(file));
-    left_out().is_some_and(|secret| file == secret || file == Path::new(INVITATION))
-}
-
-/// What a base backup has in place of the secret. `None` if it leaves nothing out.
-pub fn invitation() -> Result<Option<String>> {
-    match left_out().filter(|secret| secret.exists()) {
-        Some(secret) => invite(&secret).map(Some),
-        None => Ok(None),
-    }
+    let keys = [INVITATION, join_signal::NAME, options::DEFAULT_SECRET];
+    keys.iter().any(|key| file == Path::new(key)) || own_secret() == Some(file)
 }
 
 /// Makes an invitation to the group whose secret is in this file.
 pub fn invite(secret: &Path) -> Result<String> {
-    let failed = |why: String| {
-        PgError::new(
-            "58000",
-            "could not make an invitation in place of the group's secret",
-        )
-        .detail(why)
-    };
+    let failed = |why: String| PgError::new("58000", "could not make an invitation").detail(why);
     let secrets = secret::load(secret).map_err(|e| failed(e.to_string()))?;
     let text = invitation::issue(&secrets, now().saturating_add(INVITATION_SECONDS));
     text.map_err(|e| failed(e.to_string()))
@@ -79,7 +57,7 @@ pub fn invite(secret: &Path) -> Result<String> {
 pub fn invited(secret: &str) -> std::result::Result<Option<(Trust, u32)>, String> {
     let unusable = |why: &str| {
         format!(
-            "could not use file \"{INVITATION}\", which came with the base backup: {why}; copy the group's secret, \"{secret}\", from a member"
+            "could not use file \"{INVITATION}\": {why}; copy the group's secret, \"{secret}\", from a member"
         )
     };
     if Path::new(secret).exists() {
@@ -93,7 +71,9 @@ pub fn invited(secret: &str) -> std::result::Result<Option<(Trust, u32)>, String
     let found = invitation::parse(&text).ok_or_else(|| unusable("it is damaged"))?;
     if found.until < now() {
         let days = INVITATION_SECONDS / 86_400;
-        return Err(unusable(&format!("members take it for {days} days only")));
+        return Err(unusable(&format!(
+            "members take it for {days} days only, and it is older, unless this machine's clock is ahead"
+        )));
     }
     let trust = Trust {
         secrets: found.keys,
@@ -134,5 +114,17 @@ fn remove(file: &Path) -> io::Result<()> {
         Ok(()) => File::open(shmem::DATA_DIR)?.sync_all(),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
         Err(e) => Err(e),
+    }
+}
+
+/// Fails for a copy that nobody has asked to join.
+pub fn check_signal() -> std::result::Result<(), String> {
+    match join_signal::is_missing(Path::new(shmem::DATA_DIR)) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(format!(
+            "this is a copy of a member, which joins the group only if its data directory has the file \"{}\"",
+            join_signal::NAME
+        )),
+        Err(e) => Err(e.to_string()),
     }
 }

@@ -27,6 +27,7 @@ use newcomer::Newcomer;
 use pgr_core::column_version::{Counter, FIRST_MINOR};
 use pgr_core::coordinator::{Birth, RecoveryAction, WorkerTicket, check_minor};
 use pgr_core::datadir::group_file::{self, DIR, State};
+use pgr_core::datadir::join_signal;
 use pgr_core::datadir::{crashes, diverged, resync_files};
 use pgr_core::gcs::egcs::members::TOO_OLD;
 use pgr_core::group_state::GroupState;
@@ -153,6 +154,7 @@ fn form(session: SlotNo) -> Result<()> {
             // Removes remains of an earlier attempt that has not written the state file.
             start::forget(&site.dir).map_err(|e| e.to_string())?;
             forget_failures().map_err(|e| e.to_string())?;
+            join_signal::settle(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())?;
             // The session has flushed all WAL, so no version of a column is higher.
             let has_column_versions = site.minor >= FIRST_MINOR;
             let birth = Birth {
@@ -397,6 +399,7 @@ fn begin_and_run(
     if shmem::group().has_column_versions() {
         check_minor(version::MINOR)?;
     }
+    backup::check_signal()?;
     let group = shmem::group().id();
     let Some(()) = fetch_secret(group)? else {
         return Ok(LoopExit::Stopped);
@@ -431,6 +434,7 @@ fn begin_and_run(
         ));
     }
     let data_dir = Path::new(shmem::DATA_DIR);
+    join_signal::settle(data_dir).map_err(|e| e.to_string())?;
     if ending() {
         // Helpers may still run, whose marks must not count as crashes.
         return Ok(LoopExit::Stopped);

@@ -3,6 +3,7 @@
 
 pub(super) mod guest;
 pub mod inherited;
+mod offer;
 pub mod own_data;
 pub mod processes;
 mod socket;

@@ -6,7 +6,10 @@ use pgr_core::gcs::options;
 use pgr_core::group_state::MemberRole;
 use pgr_core::ids::Gid;
 use std::cell::Cell;
+use std::ffi::OsStr;
 use std::ffi::{CStr, CString, c_char, c_int};
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Whether `replication_gcs` was set when the server started.
@@ -139,11 +142,29 @@ pub fn copy_max_rate() -> Option<u64> {
     (kilobytes > 0).then(|| u64::from(kilobytes.cast_unsigned()) << 10)
 }
 
-/// `replication_secret_in_backups`.
+/// Whether a commit of this session would wait for `synchronous_standby_names`.
 #[must_use]
-pub fn secret_in_backups() -> bool {
-    // SAFETY: as in `gcs`.
-    unsafe { sys::replication_secret_in_backups }
+pub fn awaits_standby() -> bool {
+    // SAFETY: reads settings.
+    unsafe { sys::pgr_shim_awaits_standby() }
+}
+
+/// Whether the server's configuration, which only administrators can change, has set
+/// `replication_consistency`.
+#[must_use]
+pub fn is_consistency_of_server() -> bool {
+    // SAFETY: reads a setting that exists.
+    unsafe { sys::pgr_shim_is_of_server(c"replication_consistency".as_ptr()) }
+}
+
+/// `config_file`, `hba_file` and `ident_file`.
+#[must_use]
+pub fn files() -> [PathBuf; 3] {
+    [c"config_file", c"hba_file", c"ident_file"].map(|name| {
+        // SAFETY: a setting that exists, and whose value is a C string.
+        let path = unsafe { CStr::from_ptr(sys::pgr_shim_setting(name.as_ptr())) };
+        OsStr::from_bytes(path.to_bytes()).into()
+    })
 }
 
 /// `replication_insecure_network`.

@@ -2,6 +2,7 @@
 
 use super::guard::{self, Result};
 use super::sys;
+use pgr_core::datadir::resync_files::relations::Pages;
 use std::ffi::{CStr, c_char, c_int};
 use std::ptr;
 
@@ -39,6 +40,17 @@ pub fn backup_start() -> Result<()> {
     // SAFETY: outside of a transaction.
     guard::call0(|e| unsafe { sys::pgr_shim_backup_start(e) })
 }
+
+/// How pages are checked while it runs.
+pub const PAGES: Pages = Pages {
+    bytes: sys::BLCKSZ as usize,
+    in_segment: sys::RELSEG_SIZE,
+    is_sound: |page, number| {
+        assert_eq!(page.len(), sys::BLCKSZ as usize);
+        // SAFETY: a whole page.
+        unsafe { sys::pgr_shim_page_is_sound(page.as_ptr(), number) }
+    },
+};
 
 /// Ends it, and returns the content of `backup_label`.
 pub fn backup_stop() -> Result<String> {

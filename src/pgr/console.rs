@@ -69,6 +69,9 @@ pub fn print_report(report: &report::Report) -> ExitCode {
     if report.differences.is_empty() && !report.unreached.is_empty() {
         println!("identical as far as reached: {what}");
         ExitCode::FAILURE
+    } else if report.differences.is_empty() && !report.unchecked.is_empty() {
+        println!("identical as far as checked: {what}");
+        ExitCode::FAILURE
     } else if report.differences.is_empty() {
         println!("identical: {what}");
         ExitCode::SUCCESS

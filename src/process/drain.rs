@@ -53,14 +53,15 @@ pub fn enter() {
     IS_LATE.set(drains());
 }
 
-/// Whether this session reports itself as read-only, although it is not.
+/// Whether this session says that it is read-only, although it is not. So does one whose server has
+/// left its group.
 #[must_use]
 pub fn turns_away() -> bool {
     let has_other = || {
         let (me, rows) = (shmem::group().me(), shmem::reports().health.get());
         (rows.iter()).any(|row| row.id != me.0 && row.state == Some(GroupState::Online))
     };
-    IS_LATE.get() && drains() && has_other()
+    IS_LATE.get() && drains() && has_other() || super::left::has(backend::database())
 }
 
 /// Lets all other sessions end between their transactions, as long as this one lasts.

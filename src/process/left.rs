@@ -1,4 +1,5 @@
-//! A database whose server has left its group while other members continued. It accepts no writes.
+//! A database whose server has left its group while other members continued. It accepts no writes,
+//! and only administrators can look at it.
 
 use super::announce::{announce, tell_all};
 use super::{databases, starting};
@@ -62,6 +63,12 @@ pub fn check_writes() -> Result<()> {
 /// The error for writes to that database.
 pub fn refused() -> PgError {
     refusal("takes no writes", "have what is written")
+}
+
+/// The error for a login there, or a read.
+pub fn closed() -> PgError {
+    PgError::new("57P03", "this database is out of date, for its server has left its replication group")
+        .hint("Connect to a member of the group. An administrator can read it with \"replication_consistency\" set to \"eventual\", or make it a database of its own with ALTER DATABASE ... ALLOW WRITES.")
 }
 
 /// Like [`check_writes`], before a session takes a lock that is to exclude others.

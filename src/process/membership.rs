@@ -1,7 +1,7 @@
 //! Tells whether the database of this process is replicated, so that its changes are captured.
 
 use super::{databases, starting};
-use crate::pg::{backend, decoding, shmem, sys, transaction};
+use crate::pg::{backend, decoding, guc, shmem, sys, transaction};
 use pgr_core::datadir::group_file::State;
 use pgr_core::ids::{Gid, Oid};
 use std::cell::Cell;
@@ -28,6 +28,8 @@ thread_local! {
     static ENTERED: Cell<u32> = const { Cell::new(0) };
     /// Whether an administrator has begun this session while the member was closed.
     static IS_FOR_REPAIRS: Cell<bool> = const { Cell::new(false) };
+    /// Whether a superuser or a member of `pg_monitor` has logged in.
+    static IS_OF_MONITOR: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Lets the current transaction take part in the group of another database. It changes only what
@@ -126,6 +128,18 @@ pub fn is_repairing() -> bool {
     let is_closed = || !shmem::group().is_online();
     IS_FOR_REPAIRS.set(IS_FOR_REPAIRS.get() && is_closed());
     IS_FOR_REPAIRS.get()
+}
+
+/// Called when a client has logged in.
+pub fn set_monitor(is_monitor: bool) {
+    IS_OF_MONITOR.set(is_monitor);
+}
+
+/// Whether this session may work on a server that can't tell what the group has committed. Other
+/// users could use rights there that they have lost.
+#[must_use]
+pub fn may_see_old_data() -> bool {
+    IS_OF_MONITOR.get() || guc::reads() == guc::Reads::Eventual && guc::is_consistency_of_server()
 }
 
 /// What a file of this member's state says, if its data has reached `gid`.

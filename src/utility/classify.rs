@@ -13,7 +13,7 @@ mod no_effect;
 mod nodes;
 mod remote_leftovers;
 pub mod server_wide;
-mod stale_reads;
+pub mod stale_reads;
 mod targets;
 mod verdict;
 mod whole_server;

@@ -11,7 +11,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
 use crate::pg::{backend, elog, library, shmem};
 use crate::process::{databases, membership};
-use crate::worker::{detached, errors};
+use crate::worker::{detached, durability, errors};
 use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::codec::Codec;
@@ -228,6 +228,16 @@ fn rules(file: File, value: Option<&CStr>) -> Result<Change> {
     }
     let content = text.to_vec();
     Ok(Change::Replace { file, content })
+}
+
+/// Called before ALTER SYSTEM without FOR GROUP.
+pub fn alters_member(name: Option<&CStr>, value: Option<&CStr>) -> Result<()> {
+    let names_standbys = value.is_some_and(|value| !value.is_empty())
+        && name.is_some_and(|name| pg::describe(name).0 == b"synchronous_standby_names");
+    match names_standbys && shmem::try_shared().is_some() && databases::has_group() {
+        true => Err(durability::no_standbys()),
+        false => Ok(()),
+    }
 }
 
 /// Called after ALTER SYSTEM without FOR GROUP. RESET ALL has no name.

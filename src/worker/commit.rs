@@ -105,6 +105,10 @@ pub(super) fn certify(
 ) -> Result<Certified> {
     serializable::check_grouped()?;
     await_disk()?;
+    // Foreign servers may have committed already.
+    if claimed.is_none() {
+        super::durability::check()?;
+    }
     if step_flags == 0 {
         large::send_rest(&mut pending)?;
     }

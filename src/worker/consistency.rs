@@ -47,7 +47,6 @@ pub fn before_snapshot() -> Result<()> {
     if !transaction::has_xid() && change::takes_index_wait() {
         await_index_builds()?;
     }
-    fresh::warn_if_left();
     fairness::lock_outdated()?;
     let reserves = reservation::wants();
     let reads_after = backend::reads_after();
@@ -83,7 +82,6 @@ pub fn before_later_snapshot() -> Result<()> {
     if !transaction::is_read_committed() {
         return await_catalogs();
     }
-    fresh::warn_if_left();
     let reads = fresh::reads();
     let is_first = !query::has_waited();
     let reads = match is_first || waits_again(reads) {

@@ -8,9 +8,10 @@ use crate::pg::guard::{Result, boundary_nofail};
 use crate::pg::guc::{self, Reads};
 use crate::pg::{backend, elog, latch, shmem, sys, transaction};
 use crate::process::disks::is_stalled;
-use crate::process::membership::is_repairing;
+use crate::process::membership::{self, is_repairing, may_see_old_data};
 use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::process::{channel, left};
+use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
 use pgr_core::locks::request::Question;
 use std::cell::Cell;
@@ -34,6 +35,12 @@ pub fn reads() -> Reads {
         (Reads::Fresh, false) => Reads::Before,
         (other, _) => other,
     }
+}
+
+fn is_cut_off() -> bool {
+    (shmem::group().state() == GroupState::NoQuorum || is_stalled())
+        && backend::is_client()
+        && membership::is_member()
 }
 
 /// Whether commits of this session wait until statements on all members see them.
@@ -61,23 +68,20 @@ pub fn note(is_fresh: bool) {
 /// Whether the current statement must not read replicated rows, because they may be old.
 #[must_use]
 pub fn refuses_rows() -> bool {
-    state::session(|s| s.is_warned)
-        && shmem::lock_state().mode().refuses_stale_reads()
-        && reads() == Reads::Fresh
+    let is_old = match reads() {
+        Reads::Fresh => state::session(|s| s.is_warned),
+        Reads::Eventual => !may_see_old_data() && is_cut_off(),
+        Reads::Auto | Reads::Before => false,
+    };
+    is_old && shmem::lock_state().mode().refuses_stale_reads()
 }
 
-/// Tells a session once that its server has left the group, unless it accepts old data.
-pub fn warn_if_left() {
-    if left::has(backend::database())
-        && guc::reads() != Reads::Eventual
+/// Whether it must not, because its server has left the group.
+#[must_use]
+pub fn is_left_behind() -> bool {
+    left::has(backend::database())
         && backend::is_client()
-        && !set_warned(true)
-    {
-        elog::log(
-            sys::WARNING,
-            "this server has left its replication group, and may show old data",
-        );
-    }
+        && !(guc::reads() == Reads::Eventual && may_see_old_data())
 }
 
 /// Called by a helper before it commits a GID that may invalidate caches. PostgreSQL sends the

@@ -9,6 +9,7 @@ pub mod commit;
 pub mod consistency;
 pub mod ctids;
 pub mod detached;
+pub mod durability;
 pub mod errors;
 pub mod fairness;
 pub mod foreign;

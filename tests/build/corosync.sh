@@ -65,7 +65,11 @@ createdb -h localhost -U postgres app
 psql -h localhost -U postgres app -c 'CREATE TABLE items (id int8 PRIMARY KEY)'
 psql -h localhost -U postgres app -c 'ALTER SYSTEM START REPLICATION IN GROUP app'
 SH
-echo 'pg_basebackup -h 10.0.0.1 -U postgres -D data -c fast' >"$homes/copy"
+cat >"$homes/copy" <<'SH'
+pg_basebackup -h 10.0.0.1 -U postgres -D data -c fast
+touch data/join.signal
+(umask 077 && psql -XAt -h 10.0.0.1 -U postgres app -c 'SELECT invitation FROM pg_replication_copy_start()' >data/pg_group.invitation)
+SH
 cat >"$homes/start" <<'SH'
 pg_ctl -D data -l log -w start
 until pg_isready -q -h localhost -d app; do sleep 0.2; done

@@ -29,7 +29,7 @@ pub fn empty_server(group: &mut TestGroup, configuration: &str) -> Server {
     server
 }
 
-fn log(server: &Server) -> String {
+pub fn log(server: &Server) -> String {
     fs::read_to_string(&server.log).expect("a log")
 }
 
@@ -38,7 +38,7 @@ pub fn taken(server: &Server) -> usize {
     log(server).matches("the data was replaced").count()
 }
 
-fn await_log(server: &Server, words: &str) {
+pub fn await_log(server: &Server, words: &str) {
     wait_for(TIMEOUT, || log(server).contains(words).then_some(())).expect(words);
 }
 
@@ -48,7 +48,7 @@ fn admin(server: &Server, sql: &str) {
         .unwrap_or_else(|e| panic!("{e}"));
 }
 
-fn add_tablespace(group: &TestGroup) {
+pub fn add_tablespace(group: &TestGroup) {
     let location = group.dir.join("disk").display().to_string();
     group.execute(
         1,
@@ -59,7 +59,7 @@ fn add_tablespace(group: &TestGroup) {
 }
 
 /// Lets the copies of member 1 stand still before their end, until so many have come there.
-fn hold_copies(group: &TestGroup, copies: i64, begin: impl FnOnce(), meanwhile: impl FnOnce()) {
+pub fn hold_copies(group: &TestGroup, copies: i64, begin: impl FnOnce(), meanwhile: impl FnOnce()) {
     group.execute(
         1,
         &format!("SELECT injection_points_attach({SENDS}, 'wait')"),

@@ -30,25 +30,13 @@ const HARMLESS: &str = "
     SELECT pg_stat_force_next_flush()";
 
 /// What the query must say, and the statements that give it the reason.
-const FINDINGS: [(&str, &str); 16] = [
+const FINDINGS: [(&str, &str); 13] = [
     (
         "refused|columnar|access method",
         "CREATE FUNCTION handler(internal) RETURNS table_am_handler
             LANGUAGE internal AS 'heap_tableam_handler';
         CREATE ACCESS METHOD columns TYPE TABLE HANDLER handler;
         CREATE TABLE columnar (id int4) USING columns",
-    ),
-    (
-        "differs|child|unlogged\nrefused|child|unlogged with a permanent parent",
-        "CREATE UNLOGGED TABLE child () INHERITS (parent)",
-    ),
-    (
-        "differs|referrer|unlogged\nrefused|referrer|unlogged with a permanent parent",
-        "CREATE UNLOGGED TABLE referrer (id int4 REFERENCES parent)",
-    ),
-    (
-        "differs|numbers|unlogged",
-        "CREATE UNLOGGED SEQUENCE numbers",
     ),
     (
         "differs|parent|trigger that fires on replicas\nrefused|parent|trigger with transition tables",
@@ -64,7 +52,7 @@ const FINDINGS: [(&str, &str); 16] = [
         "UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'parent_name_key'::regclass",
     ),
     (
-        "differs|cache|unlogged\nfinish first|cache_pkey|invalid index",
+        "finish first|cache_pkey|invalid index",
         "CREATE UNLOGGED TABLE cache (id int4 PRIMARY KEY);
         UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'cache_pkey'::regclass",
     ),

@@ -46,7 +46,7 @@ pub fn takes_no_writes(group: &TestGroup, member: usize) {
         let hint = refused(&mut client, sql);
         assert!(hint.contains("ALLOW WRITES"), "{hint}");
     }
-    let others = "CREATE TEMP TABLE here AS SELECT * FROM t; INSERT INTO mine VALUES (1); VACUUM t";
+    let others = "SET replication_consistency = eventual; CREATE TEMP TABLE here AS SELECT * FROM t; INSERT INTO mine VALUES (1); VACUUM t";
     for sql in others.split("; ") {
         client.batch_execute(sql).expect(sql);
     }
@@ -74,10 +74,7 @@ fn a_former_member_takes_no_writes_until_it_is_told_to() {
         .batch_execute(start)
         .expect_err("the group goes on");
     let hint = error.as_db_error().expect("answer").hint();
-    assert!(
-        hint.is_some_and(|h| h.contains("base backup of a member")),
-        "{error:?}"
-    );
+    assert!(hint.is_some_and(|h| h.contains("pgr join")), "{error:?}");
     let third = group.member(3).expect("member").clone();
     third.stop(StopMode::Immediate).expect("stop");
     third.start(TIMEOUT).expect("start");
@@ -210,13 +207,16 @@ fn a_member_goes_on_alone_when_the_majority_is_lost() {
 }
 
 #[test]
-fn who_is_the_only_one_left_may_stop_replication() {
+fn who_is_the_only_one_that_runs_must_abandon_the_group_to_leave_it() {
     let group = group("only-one", 3, TABLES);
     for member in [2, 3] {
         group.member(member).and_then(Server::kill).expect("kill");
     }
-    let alone = "SELECT count(*) FROM pg_stat_replication_group WHERE state = 'no_quorum'";
-    group.await_value(group.member(1).expect("member"), alone, 1);
-    group.execute(1, "ALTER DATABASE app STOP REPLICATION");
-    group.execute(1, "INSERT INTO t VALUES (2, 'own')");
+    // The first attempt begins before the member knows that it is alone.
+    for _ in 0..2 {
+        let stop = "ALTER DATABASE app STOP REPLICATION";
+        assert!(hint(&mut group.client(1), stop, "55000").contains("ABANDON REPLICATION"));
+    }
+    group.execute(1, "ALTER DATABASE app ABANDON REPLICATION");
+    takes_no_writes(&group, 1);
 }

@@ -29,20 +29,6 @@ fn a_commit_that_is_cut_off_ends_by_itself() {
 }
 
 #[test]
-fn a_stop_that_loses_its_majority_goes_on_alone() {
-    let group = group("stop-alone", 3, TABLE);
-    let mut client = group.client(1);
-    group.servers[1..]
-        .iter()
-        .try_for_each(|s| s.kill())
-        .expect("kill");
-    client
-        .batch_execute("ALTER DATABASE app STOP REPLICATION")
-        .expect("the others are down");
-    group.execute(1, "INSERT INTO t VALUES (1)");
-}
-
-#[test]
 fn a_survivor_that_restarts_shows_its_commits_and_can_go_on_alone() {
     let group = group("survivor", 3, TABLE);
     let first = &group.servers[0];

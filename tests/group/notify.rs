@@ -137,16 +137,10 @@ fn all_listeners_hear_what_was_committed_in_its_order_and_once() {
 /// who notify.
 fn another_database_holds_the_lock(group: &TestGroup, listeners: &mut [Client]) {
     let server = group.member(1).expect("member");
-    // Statement by statement: ALTER SYSTEM runs in no transaction block.
     let configure = |names: &str| {
-        let mut client = server.connect("postgres").expect("connect");
-        for sql in [
-            "SET synchronous_commit = local",
-            &format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"),
-            "SELECT pg_reload_conf()",
-        ] {
-            client.batch_execute(sql).expect(sql);
-        }
+        let line = format!("synchronous_standby_names = '{names}'\n");
+        server.configure(&line).expect("configure");
+        group.execute(1, "SELECT pg_reload_conf()");
     };
     let mut holder = group.local_database(1);
     configure("nobody");
@@ -164,7 +158,7 @@ fn another_database_holds_the_lock(group: &TestGroup, listeners: &mut [Client]) 
                     AND l.granted AND a.wait_event = 'SyncRep'";
     group.await_value(server, waits, 1);
     group.execute(2, "NOTIFY news, 'of 2'");
-    group.execute(1, "NOTIFY news, 'of 1'");
+    group.execute(1, "SET synchronous_commit = local; NOTIFY news, 'of 1'");
     for client in listeners {
         assert_eq!(payloads(client, 2), ["of 2", "of 1"]);
     }

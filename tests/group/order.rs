@@ -3,9 +3,7 @@
 use crate::held::await_waiting;
 use local_group::server::wait_for;
 use nix::sys::signal::Signal;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use support::{TIMEOUT, group};
+use support::{TIMEOUT, assert_refused, group};
 
 #[test]
 fn readers_on_all_members_see_commits_in_one_order() {
@@ -73,30 +71,17 @@ fn readers_on_all_members_see_commits_in_one_order() {
 }
 
 #[test]
-fn a_missing_synchronous_standby_does_not_stop_the_group() {
+fn a_synchronous_standby_is_refused_and_does_not_stop_the_group() {
     let group = group("syncrep", 2, "CREATE TABLE t (id int4 PRIMARY KEY);");
     let second = group.member(2).expect("member");
-    group.execute(2, "ALTER SYSTEM SET synchronous_standby_names = 'nobody'");
-    group.execute(2, "SELECT pg_reload_conf()");
-    group.await_value(
-        second,
-        "SELECT count(*) FROM pg_settings WHERE name = 'synchronous_standby_names' AND setting = 'nobody'",
-        1,
-    );
+    let setting = "synchronous_standby_names = 'nobody'\n";
+    assert_refused(&mut group.client(2), &format!("ALTER SYSTEM SET {setting}"));
+    group.restart_with(2, setting);
     let mut client = group.client(2);
-    // The checkpointer tells backends that there is somebody to wait for.
-    group.execute(2, "CHECKPOINT");
-    let answered = Arc::new(AtomicBool::new(false));
-    let answer = Arc::clone(&answered);
-    let commit = std::thread::spawn(move || {
-        client
-            .batch_execute("INSERT INTO t VALUES (1)")
-            .expect("insert");
-        answer.store(true, Ordering::Relaxed);
-    });
-    let waited = wait_for(TIMEOUT, || answered.load(Ordering::Relaxed).then_some(()));
-    assert!(waited.is_some(), "a commit waits for a standby");
-    commit.join().expect("commit");
+    assert_refused(&mut client, "INSERT INTO t VALUES (1)");
+    for sql in ["SET synchronous_commit = local", "INSERT INTO t VALUES (1)"] {
+        client.batch_execute(sql).expect(sql);
+    }
     group.execute(1, "INSERT INTO t VALUES (2)");
     group.await_value(second, "SELECT count(*) FROM t", 2);
 }

@@ -195,12 +195,12 @@ fn status_and_report_tell_how_the_members_differ() {
     assert!(!status(&both).1.contains("note:"), "{}", status(&both).1);
     let (succeeded, text) = status(&group.servers[0].url("postgres"));
     assert!(
-        succeeded && text.contains("note: member 2 is not compared"),
+        !succeeded && text.contains("member 2 can't be checked"),
         "{text}"
     );
     let (succeeded, text) = status(&format!("{both} user=guest"));
     assert!(
-        succeeded && text.contains("that needs a superuser"),
+        !succeeded && text.contains("that needs a superuser"),
         "{text}"
     );
 
@@ -294,13 +294,18 @@ fn status_calls_no_archive_sound_whose_backlog_it_may_not_see() {
     group.execute(1, "ALTER SYSTEM SET archive_command = 'true'");
     group.servers[0].stop(StopMode::Fast).expect("stop");
     group.start(1);
-    let note = "member 1 is not checked for an archive that hangs, because that needs pg_monitor";
-    for (user, archiving, has_note) in [("guest", "null", true), ("watcher", r#""on""#, false)] {
+    let problem =
+        "member 1 is not checked for an archive that hangs, because that needs pg_monitor";
+    for (user, archiving, is_blind) in [("guest", "null", true), ("watcher", r#""on""#, false)] {
         let connection = format!("host=127.0.0.1 port={} user={user} dbname=app", group.port);
         let (succeeded, json) = pgr(&group, &["status", "--json", &connection], &[]);
         let part = format!(r#"{{"members": [{{"archiving": {archiving}}}]}}"#);
-        assert!(succeeded && contains(&group, &json, &part), "{json}");
-        assert_eq!(json.contains(note), has_note, "{json}");
+        assert!(contains(&group, &json, &part), "{json}");
+        assert_eq!(
+            [json.contains(problem), !succeeded],
+            [is_blind; 2],
+            "{json}"
+        );
     }
 }
 

@@ -31,9 +31,8 @@ fn is_apart(group: &TestGroup, server: &Server) {
     for _ in 0..2 {
         // It answers before its recovery has ended.
         group.await_value(server, "SELECT pg_is_in_recovery()::int4::int8", 0);
-        group.await_value(server, ROWS, 1);
+        group.await_own(server, ROWS, 1);
         takes_no_writes(group, server.number);
-        group.execute(server.number, "SELECT * FROM t FOR UPDATE");
         server.stop(StopMode::Immediate).expect("stop");
         server.start(TIMEOUT).expect("start");
     }

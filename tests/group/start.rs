@@ -15,6 +15,8 @@ use support::{Stop, TIMEOUT, TestGroup, filled_first, group_with, options, scale
 
 const START: &str = "ALTER SYSTEM START REPLICATION IN GROUP app";
 
+const LOCAL_UNLOGGED: &str = "replication_unlogged_tables = local\n";
+
 /// A server that could start replication, and whose database holds what `init` makes.
 fn ordinary(name: &str, init: &str) -> TestGroup {
     configured(name, "", init)
@@ -22,6 +24,7 @@ fn ordinary(name: &str, init: &str) -> TestGroup {
 
 fn configured(name: &str, configuration: &str, init: &str) -> TestGroup {
     let mut options = options(1);
+    options.configuration.push_str(LOCAL_UNLOGGED);
     options.configuration.push_str(configuration);
     let group = group_with(name, options, init);
     group.execute(1, "ALTER DATABASE app STOP REPLICATION");
@@ -321,6 +324,37 @@ fn start_refuses_what_would_not_be_replicated() {
     // By the extended protocol, too.
     group.client(1).execute(START, &[]).expect("START");
     assert!(is_formed(&group));
+}
+
+#[test]
+fn start_makes_unlogged_relations_logged_also_in_a_closed_database() {
+    const UNLOGGED: &str = "CREATE UNLOGGED SEQUENCE ticket;
+        CREATE UNLOGGED TABLE child (id serial PRIMARY KEY, up int4 REFERENCES child, p int4);
+        CREATE UNLOGGED TABLE parent (id int4 PRIMARY KEY); INSERT INTO child DEFAULT VALUES;
+        ALTER TABLE child ADD FOREIGN KEY (p) REFERENCES parent";
+    let mut group = configured("start-unlogged", "replication_unlogged_tables = auto\n", "");
+    group.execute(1, "CREATE DATABASE archive");
+    for database in ["app", "archive"] {
+        (group.servers[0].execute(database, "filling", UNLOGGED)).expect("unlogged relations");
+    }
+    group.execute(1, "ALTER DATABASE archive ALLOW_CONNECTIONS false");
+    let circle = "ALTER TABLE parent ADD CONSTRAINT circle FOREIGN KEY (id) REFERENCES child";
+    group.execute(1, circle);
+    assert_refused(&group, circle, &SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    group.execute(1, "ALTER TABLE parent DROP CONSTRAINT circle");
+    group.execute(1, START);
+    group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
+    group.execute(2, "ALTER DATABASE archive ALLOW_CONNECTIONS true");
+    for database in ["app", "archive"] {
+        let next = "INSERT INTO child DEFAULT VALUES RETURNING concat(id, nextval('ticket'))";
+        let next = |server| local_group::group::query_one::<String>(server, database, next);
+        let taken = group
+            .servers
+            .iter()
+            .map(|server| next(server).expect("a row"));
+        assert_eq!(Vec::from_iter(taken), ["21", "32"]);
+    }
+    assert_eq!(group.assert_identical(), 6);
 }
 
 #[test]

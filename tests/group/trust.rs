@@ -96,7 +96,7 @@ fn secret_and_certificates_change_while_the_group_runs() {
 
 /// The secret is in the data directory, as without `pgr up`.
 #[test]
-fn a_base_backup_has_an_invitation_in_place_of_the_secret() {
+fn only_a_superuser_gets_an_invitation_and_no_backup_the_secret() {
     let mut group = group("invitation", 1, "CREATE TABLE t (id int4 PRIMARY KEY);");
     let first = group.member(1).expect("member").clone();
     first.stop(StopMode::Fast).expect("stop");
@@ -111,17 +111,25 @@ fn a_base_backup_has_an_invitation_in_place_of_the_secret() {
 
     let port = first.port.to_string();
     let from = format!("host=127.0.0.1 port={port} user=postgres dbname=app");
-    let backup = |name: &str, options: &str| {
-        let data = group.dir.join(name);
-        let place = data.display().to_string();
-        let from = format!("{from} options='{options}'");
-        let arguments = ["-c", "fast", "-d", &from, "-D", &place];
-        (first.run("a base backup", "pg_basebackup", &arguments)).expect("a base backup");
-        ["pg_group.secret", "pg_group.invitation"].map(|file| data.join(file).exists())
-    };
-    assert_eq!(backup("without", ""), [false, true]);
-    let asked_for = "-c replication_secret_in_backups=on";
-    assert_eq!(backup("with", asked_for), [true, false]);
+    let without = group.dir.join("without");
+    let arguments = [
+        "-c",
+        "fast",
+        "-d",
+        &from,
+        "-D",
+        &without.display().to_string(),
+    ];
+    (first.run("a base backup", "pg_basebackup", &arguments)).expect("a base backup");
+    for key in ["pg_group.secret", "pg_group.invitation"] {
+        assert!(!without.join(key).exists(), "{key}");
+    }
+    let invite = "SELECT invitation FROM pg_replication_copy_start()";
+    let mut copier = group.client(1);
+    let role = "CREATE ROLE copier REPLICATION; SET ROLE copier";
+    copier.batch_execute(role).expect(role);
+    let refusal = copier.batch_execute(invite).expect_err("no superuser");
+    assert_eq!(refusal.code().map(|code| code.code()), Some("42501"));
 
     let dir = group.dir.clone();
     let server = |number: usize, data: &str| Server {
@@ -148,10 +156,11 @@ fn a_base_backup_has_an_invitation_in_place_of_the_secret() {
     group.execute(2, "INSERT INTO t VALUES (1)");
     assert_eq!(group.assert_identical(), 1);
 
-    // An old backup is of no use to a thief, and its owner is told what to do.
+    // An old invitation is of no use to a thief, and its owner is told what to do.
     let late = server(3, "without");
     let invitation = late.data.join("pg_group.invitation");
-    let text = fs::read_to_string(&invitation).expect("an invitation");
+    let text: String = group.client(1).query_one(invite, &[]).expect(invite).get(0);
+    fs::write(late.data.join("join.signal"), "").expect("write");
     let (_, rest) = text.split_once('\n').expect("lines");
     fs::write(&invitation, format!("until 1000\n{rest}")).expect("write");
     let (listen, port) = (group.group_address(&late), late.port);
@@ -162,7 +171,7 @@ fn a_base_backup_has_an_invitation_in_place_of_the_secret() {
     late.start(TIMEOUT).expect("start");
     let said = || {
         late.log_tail(50)
-            .contains("for 3 days only; copy the group's secret")
+            .contains("for 3 days only, and it is older, unless this machine's clock is ahead")
     };
     wait_for(TIMEOUT, || said().then_some(())).expect("a reason");
     late.stop(StopMode::Immediate).expect("stop");

@@ -108,3 +108,52 @@ fn a_member_without_a_vote_serves_clients_and_is_never_waited_for() {
     }
     assert_eq!(group.assert_identical(), 2);
 }
+
+#[test]
+fn a_witness_keeps_more_than_its_size_of_what_only_one_server_has() {
+    const KEEPS_LITTLE: &str = "replication_log_keep_size = 64MB";
+    let mut options = support::options(2);
+    options.configuration += "replication_compression = off\n";
+    let table = "CREATE TABLE t (v text); ALTER TABLE t ALTER v SET STORAGE EXTERNAL";
+    let mut group = support::group_with("witness-keeps", options, table);
+    let (succeeded, text) = add(&mut group, "witness", &["-c", KEEPS_LITTLE]);
+    assert!(succeeded, "{text}");
+    await_role(&group, "witness");
+    group.servers[1].kill().expect("kill");
+    insert(&group, 1);
+    for _ in 0..25 {
+        let rows = "INSERT INTO t SELECT repeat('x', 200000) FROM generate_series(1, 40)";
+        group.execute(1, rows);
+        group.execute(1, "CHECKPOINT");
+    }
+    group.servers[0].kill().expect("kill");
+    group.start(2);
+    group.await_value(&group.servers[1], "SELECT count(*) FROM t", 1001);
+}
+
+#[test]
+fn writes_fail_while_a_witness_has_no_room_for_them_and_a_server_is_away() {
+    let mut group = group("witness-full", 2, TABLE);
+    let witness = crate::copies::empty_server(&mut group, "replication_member_role = witness\n");
+    group.start_quietly(3);
+    await_role(&group, "witness");
+    let fill = "CREATE FUNCTION pg_temp.attach(text, text) RETURNS void LANGUAGE c
+        AS 'injection_points', 'injection_points_attach';
+        SELECT pg_temp.attach('replication-log-full', 'notice')";
+    let mut admin = witness.connect("postgres").expect("connect");
+    admin.batch_execute(fill).expect(fill);
+    insert(&group, 1);
+    let state = || {
+        let outcome = group
+            .client(1)
+            .batch_execute("INSERT INTO t DEFAULT VALUES");
+        outcome
+            .err()
+            .and_then(|e| Some(e.code()?.code().to_owned()))
+    };
+    group.servers[1].kill().expect("kill");
+    wait_for(TIMEOUT, || state().filter(|code| code == "53100")).expect("a refusal");
+    group.start(2);
+    wait_for(TIMEOUT, || state().is_none().then_some(())).expect("a write");
+    group.assert_identical();
+}

@@ -354,6 +354,9 @@ fn refuses_index_oids(group: &TestGroup) {
     assert_eq!(error.code(), Some(&SqlState::RESERVED_NAME));
 }
 
+/// What has gone, with a step in `docs/upgrades.md`.
+const RETIRED: [&str; 1] = ["setting replication_secret_in_backups bool superuser"];
+
 /// What a program could rely on is still there.
 fn has_all_interfaces(group: &TestGroup, release: &Release) {
     let server = group.member(1).expect("member");
@@ -374,7 +377,8 @@ fn has_all_interfaces(group: &TestGroup, release: &Release) {
         let setting = line.strip_suffix(" postmaster");
         setting.is_some_and(|setting| present.contains(&*format!("{setting} sighup")))
     };
-    let is_lost = |line: &&str| !present.contains(line) && !at_reload(line);
+    let is_lost =
+        |line: &&str| !present.contains(line) && !at_reload(line) && !RETIRED.contains(line);
     let lost: Vec<&str> = stored.lines().filter(is_lost).collect();
     assert!(lost.is_empty(), "no longer there: {lost:#?}");
     for view in ["group", "members", "conflicts", "open_transactions"] {

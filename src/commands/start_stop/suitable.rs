@@ -28,6 +28,16 @@ const PREPARED: Obstacle = Obstacle {
     hint: "End them with COMMIT PREPARED or ROLLBACK PREPARED first.",
 };
 
+/// START makes unlogged relations logged. These are left if that was impossible, or they are new.
+const UNLOGGED: Obstacle = Obstacle {
+    query: c"SELECT 'unlogged relation ' || oid::regclass FROM pg_class WHERE relpersistence = 'u' AND relkind IN ('r', 'S') \
+        AND current_setting('replication_unlogged_tables') <> 'local' ORDER BY relkind DESC",
+    code: "55000",
+    message: "this database has unlogged tables or sequences that could not be made logged",
+    reason: "They refer to each other in a circle, or were created meanwhile.",
+    hint: "Drop one foreign key of a circle until replication has started, and try again.",
+};
+
 const OBSTACLES: &[Obstacle] = &[
     Obstacle {
         query: c"SELECT 'relation ' || attrelid::regclass FROM pg_attribute, unnest(attoptions) o \
@@ -55,7 +65,8 @@ const OBSTACLES: &[Obstacle] = &[
     },
     Obstacle {
         query: c"SELECT 'table ' || c.oid::regclass FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid JOIN pg_class p ON p.oid = k.confrelid \
-            WHERE k.contype = 'f' AND c.relpersistence = 'u' AND p.relpersistence = 'p'",
+            WHERE k.contype = 'f' AND c.relpersistence = 'u' AND p.relpersistence = 'p' \
+            AND current_setting('replication_unlogged_tables') = 'local'",
         code: "0A000",
         message: "this database has unlogged tables that refer to replicated ones",
         reason: obstacles::FOREIGN_KEY,
@@ -63,7 +74,7 @@ const OBSTACLES: &[Obstacle] = &[
     },
     Obstacle {
         query: c"SELECT 'table ' || c.oid::regclass FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class p ON p.oid = i.inhparent \
-            WHERE c.relpersistence = 'u' AND p.relpersistence = 'p'",
+            WHERE c.relpersistence = 'u' AND p.relpersistence = 'p' AND current_setting('replication_unlogged_tables') = 'local'",
         code: "0A000",
         message: "this database has unlogged partitions or children of replicated tables",
         reason: obstacles::CHILD,
@@ -99,6 +110,11 @@ pub fn check() -> Result<()> {
 /// Refuses a database with transactions that were prepared without being captured.
 pub fn check_prepared() -> Result<()> {
     PREPARED.check("There are")
+}
+
+/// Refuses a database with unlogged relations that nobody has declared local.
+pub fn check_logged() -> Result<()> {
+    UNLOGGED.check("There is")
 }
 
 impl Obstacle {

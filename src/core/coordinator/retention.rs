@@ -38,6 +38,13 @@ pub struct Space {
 }
 
 impl Space {
+    /// Whether a log that can't be cut must take no more commits. The rest of the disk is for the
+    /// messages that end this.
+    #[must_use]
+    pub fn is_used_up(self) -> bool {
+        self.free < LOG_RESERVE_BYTES
+    }
+
     /// What to keep of a log that has `kept` bytes now, while a `copy` holds it.
     #[must_use]
     pub fn retention(self, kept: u64, copy: Option<Gid>) -> Retention {
@@ -52,6 +59,15 @@ impl Space {
             ..Retention::of(self.keep_size.unwrap_or(least))
         }
     }
+}
+
+/// The last GID that two servers have in their data. `None` if there are not two.
+#[must_use]
+pub fn held_twice(members: &[MemberStats]) -> Option<Gid> {
+    let servers = members.iter().filter(|m| m.role == Role::Applies);
+    let mut flushed = Vec::from_iter(servers.map(|m| Reverse(m.flushed)));
+    flushed.sort_unstable();
+    flushed.get(1).map(|second| second.0)
 }
 
 /// Follows the growth of the log.

@@ -4,7 +4,7 @@
 
 use super::event::{MemberStats, Stats};
 use super::message::Role;
-use super::retention::{Growth, Space};
+use super::retention::{Growth, Space, held_twice};
 use super::vitals::{LeaseWish, Monitor, Time, Vitals};
 use crate::changeset::fragment::FragmentsOf;
 use crate::gcs::{Leadership, LogSize, MemberInfo, Retention, View};
@@ -103,6 +103,8 @@ pub struct Supervisor {
     leader: Option<MemberId>,
     growth: Growth,
     started: Time,
+    /// See [`Vitals::is_log_full`].
+    is_log_full: bool,
     was_stalled: bool,
     lags: bool,
     lease: LeaseWish,
@@ -131,6 +133,7 @@ impl Supervisor {
             leader: None,
             growth: Growth::default(),
             started: now,
+            is_log_full: false,
             was_stalled: false,
             lags: false,
             lease: LeaseWish::Wanted,
@@ -152,6 +155,7 @@ impl Supervisor {
         reports.online_as.store(GroupState::Off as u32, Relaxed);
         reports.disks.work_since.store(0, Relaxed);
         reports.lacking_gid.store(0, Relaxed);
+        reports.full_witness.store(0, Relaxed);
     }
 
     /// Records who leads. Returns the leader if it is a new one.
@@ -375,6 +379,7 @@ impl Supervisor {
             ordered: at.stats.last_ordered,
             delivered: Some(at.stats.delivered),
             lease: self.lease,
+            is_log_full: self.is_log_full,
             ..at.vitals
         };
         let (peers, voters): (Vec<_>, _) = (self.peers().map(|m| m.id).collect(), self.voters());
@@ -398,6 +403,8 @@ impl Supervisor {
             .max_prepared()
             .map_or(0, |max| max.saturating_add(1));
         reports.others_max_prepared.store(lowest, Relaxed);
+        let full = monitor.full_witness(&peers).unwrap_or_default();
+        reports.full_witness.store(full.0.into(), Relaxed);
         let row = |m: &MemberRow| {
             let health = monitor.health(m.id, m.last_committed, m.connected, at.now);
             HealthRow {
@@ -436,11 +443,17 @@ impl Supervisor {
     /// Decides how much of the log is kept, and reports that.
     fn watch_log(&mut self, at: &Situation, reports: &Reports, duties: &mut Vec<Duty>) {
         let Some(space) = at.space else { return };
-        let keep = space.retention(at.log_size.kept, self.monitor.copy(at.now));
+        let members = &at.stats.members;
+        let keep = Retention {
+            irreplaceable: held_twice(members).filter(|_| self.role == MemberRole::Witness),
+            ..space.retention(at.log_size.kept, self.monitor.copy(at.now))
+        };
+        let is_there = |m: &&MemberStats| m.role == Role::Applies && (at.connected)(m.info.id);
+        let servers = members.iter().filter(is_there).count();
+        self.is_log_full = keep.irreplaceable.is_some() && servers < 2 && space.is_used_up();
         let rate = self.growth.rate(at.log_size, at.now);
         reports.log.set(at.log_size.kept, keep, rate);
         let is_known = |id| id == self.me || self.monitor.has_heard(id);
-        let members = &at.stats.members;
         let knows_holds = !members.is_empty() && members.iter().all(|m| is_known(m.info.id));
         if knows_holds || at.now.saturating_sub(self.started) >= HOLDS_TIME {
             duties.push(Duty::Retain(keep));

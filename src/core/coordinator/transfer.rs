@@ -114,10 +114,14 @@ impl Ticks {
     fn count(&mut self, rate: Option<u64>) -> Result<(), String> {
         (self.all, self.silent) = (self.all + 1, self.silent + 1);
         self.allowance = rate.map(|rate| rate.div_ceil(TICKS_PER_SECOND));
-        if self.silent > (self.all / 10).clamp(SILENCE_TICKS.0, SILENCE_TICKS.1) {
+        if self.silent > self.patience() {
             return Err("the other member was silent for too long".into());
         }
         Ok(())
+    }
+
+    fn patience(&self) -> u64 {
+        (self.all / 10).clamp(SILENCE_TICKS.0, SILENCE_TICKS.1)
     }
 
     fn allowed(&self, bytes: usize) -> usize {
@@ -153,6 +157,8 @@ pub struct Sending {
     /// The most bytes that a recent tick has seen acknowledged, and the offset at the last tick.
     delivered: (u64, u64),
     has_ended: bool,
+    /// While the source has nothing although there is room: the ticks since then.
+    starved: Option<u64>,
     ticks: Ticks,
 }
 
@@ -204,6 +210,7 @@ impl Sending {
             if !chunk.is_empty() {
                 let (offset, bytes) = (self.sent, Bytes::from(chunk));
                 self.sent += bytes.len() as u64;
+                self.starved = None;
                 self.ticks.spend(bytes.len());
                 out.push(Frame::Data(offset, bytes.clone()));
                 self.under_way.push_back(Chunk {
@@ -214,7 +221,11 @@ impl Sending {
             }
             match read {
                 Ok(bytes) => self.has_ended = bytes == 0,
-                Err(e) if e.kind() == ErrorKind::WouldBlock => break,
+                Err(e) if e.kind() == ErrorKind::WouldBlock => {
+                    let has_room = self.sent - self.acknowledged < self.window();
+                    self.starved = self.starved.or(has_room.then_some(0));
+                    break;
+                }
                 Err(e) => return Err(e.to_string()),
             }
         }
@@ -224,6 +235,17 @@ impl Sending {
     /// Counts a tick, and returns its frame. `rate` is the limit in bytes a second.
     pub fn tick(&mut self, rate: Option<u64>) -> Result<Frame, String> {
         self.ticks.count(rate)?;
+        self.starved = (self.starved)
+            .filter(|_| !self.has_ended)
+            .map(|ticks| ticks + 1);
+        // The first byte follows a checkpoint.
+        let patience = match self.sent {
+            0 => SILENCE_TICKS.1,
+            _ => self.ticks.patience(),
+        };
+        if self.starved.is_some_and(|ticks| ticks > patience) {
+            return Err("the provider has read nothing for too long".into());
+        }
         let (most, before) = self.delivered;
         let now = self.acknowledged - before;
         self.delivered = (now.max(most - most / 8), self.acknowledged);

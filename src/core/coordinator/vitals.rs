@@ -140,6 +140,17 @@ impl Monitor {
         others.chain(self.own.copy).min()
     }
 
+    /// One of these members that has no room for more commits.
+    #[must_use]
+    pub fn full_witness(&self, members: &[MemberId]) -> Option<MemberId> {
+        let is_full = |id: &_| {
+            self.heard
+                .get(id)
+                .is_some_and(|p| p.frame.vitals.is_log_full)
+        };
+        members.iter().copied().find(is_full)
+    }
+
     /// What time it can be, in a group of so many `members`.
     #[must_use]
     pub fn time_bounds(&self, members: usize, now: Time) -> Bounds {

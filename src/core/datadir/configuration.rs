@@ -64,6 +64,56 @@ pub fn is_own(name: &str, category: &str) -> bool {
     (OWN.iter()).any(|own| is_named(own) || category.starts_with(own))
 }
 
+/// Beginnings of the names and categories of settings that follow from the size of a machine, or
+/// from a job that only it has.
+const TUNING: &[&str] = &[
+    "Query Tuning",
+    "Reporting and Logging",
+    "Resource Usage",
+    "Statistics",
+    "Vacuuming",
+    "Write-Ahead Log / Archiving",
+    "Write-Ahead Log / Checkpoints",
+    "max_connections",
+    "replication_helpers",
+    "replication_imessage_buffers",
+    "replication_lock_buffers",
+    "replication_log_keep_size",
+    "replication_max_helpers",
+    // Data directories of earlier releases have no certificate.
+    "ssl",
+    "wal_buffers",
+];
+
+/// It is in the category of memory, but every member must have room for a prepared transaction.
+const NO_TUNING: &str = "max_prepared_transactions";
+
+/// Whether members must agree in a setting.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// Each has its own value.
+    Own,
+    /// A difference may be intended.
+    Tuning,
+    /// A difference is a problem. That holds for every setting that is not listed.
+    Common,
+}
+
+impl Kind {
+    /// The category is that of `pg_settings`.
+    #[must_use]
+    pub fn of(name: &str, category: &str) -> Kind {
+        let is_tuning = |it: &&str| name.starts_with(it) || category.starts_with(it);
+        if is_own(name, category) {
+            Kind::Own
+        } else if TUNING.iter().any(is_tuning) && name != NO_TUNING {
+            Kind::Tuning
+        } else {
+            Kind::Common
+        }
+    }
+}
+
 /// Whether a configuration file can have this name. SET takes more, such as `a.b.c`.
 #[must_use]
 pub fn fits_file(name: &[u8]) -> bool {

@@ -18,7 +18,7 @@ use std::path::Path;
 /// File name in the data directory.
 pub const NAME: &str = "pg_group.state";
 
-/// What a base backup has in place of the group's secret; see [`crate::gcs::egcs::invitation`].
+/// What a new member has in place of the group's secret; see [`crate::gcs::egcs::invitation`].
 pub const INVITATION: &str = "pg_group.invitation";
 /// A file by which `pgr run` marks data that is to begin a group, until that has all databases.
 /// Without a state, a group log there is only what a broken START REPLICATION has left.

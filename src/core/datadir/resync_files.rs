@@ -16,16 +16,21 @@
 
 pub mod archive;
 pub mod files;
+pub mod relations;
 mod space;
 
 use super::database_list::List;
 use super::group_file::{DIR, MEMBERS, State, replace};
+use super::join_signal;
+use super::offer::Offer;
+use crate::codec::Codec;
 use crate::datadir::missing::found;
 use files::{BeforeChange, empty, list, merge, name, remove, sync};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 const COPY: &str = "copy";
 const WHOLE: &str = "whole";
@@ -37,6 +42,8 @@ const FRESH: &str = "fresh";
 const KEEPS_MEMBER: &str = "keeps_member";
 const FOR_NEWCOMER: &str = "for_newcomer";
 const DISPENSABLE: &str = "dispensable";
+/// A file in a copy with its provider's [`Offer`].
+const OFFERED: &str = "offered";
 /// A file in `pg_group` with the databases of the copy that are not in its list.
 const INHERITED: &str = "inherited";
 
@@ -162,6 +169,30 @@ pub fn database_folders(data_dir: &Path) -> io::Result<BTreeMap<u32, Vec<PathBuf
         }
     }
     Ok(databases)
+}
+
+/// Where each database has its catalogs, and since when. SET TABLESPACE changes both.
+pub fn database_homes(data_dir: &Path) -> io::Result<BTreeMap<u32, Vec<(PathBuf, SystemTime)>>> {
+    let mut homes = BTreeMap::<u32, Vec<_>>::new();
+    for (oid, folders) in database_folders(data_dir)? {
+        for folder in folders {
+            if let Some(version) = found(fs::metadata(folder.join(VERSION)))? {
+                homes
+                    .entry(oid)
+                    .or_default()
+                    .push((folder, version.modified()?));
+            }
+        }
+    }
+    Ok(homes)
+}
+
+/// The configuration that has come with a whole copy. Release 0.6.0 sends none.
+pub fn offer(data_dir: &Path) -> io::Result<Option<Offer>> {
+    let decode = |bytes: Vec<u8>| Offer::decoded(&bytes).ok_or(io::ErrorKind::InvalidData.into());
+    found(fs::read(folder(data_dir).join(OFFERED)))?
+        .map(decode)
+        .transpose()
 }
 
 /// The databases that have files, and are not known to be replicated.
@@ -338,6 +369,7 @@ fn adopt_by(data_dir: &Path, step: BeforeChange) -> io::Result<Adoption> {
             replace(&own, FRESH, &[])?;
         } else {
             empty(&own, &[COPIED, MEMBERS], step)?;
+            join_signal::give(data_dir)?;
         }
         remove_data(data_dir, step)?;
         step()?;

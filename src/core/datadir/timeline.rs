@@ -12,6 +12,7 @@
 //! crash in between, the next start takes yet another one.
 
 use super::group_file::{self, DIR};
+use super::join_signal;
 use super::resync_files::files::{list, name, sync};
 use super::resync_files::{HISTORY, WAL};
 use crate::datadir::missing::found;
@@ -63,6 +64,9 @@ pub fn prepare(data_dir: &Path, start: Start) -> io::Result<bool> {
     };
     if is_copy {
         never_archive(data_dir, |_, _| true)?;
+    }
+    if is_copy && !is_member {
+        join_signal::mark_copy(data_dir)?;
     }
     Ok(is_copy || is_requested)
 }

@@ -235,6 +235,8 @@ pub struct Retention {
     pub unasked_bytes: u64,
     /// The GID of a copy that is going to join, and the bytes that are kept at most for it.
     pub copy: Option<(Gid, u64)>,
+    /// The GID after which only one server has the data. All that follows is kept.
+    pub irreplaceable: Option<Gid>,
 }
 
 impl Retention {
@@ -245,6 +247,7 @@ impl Retention {
             bytes,
             unasked_bytes: bytes / 2,
             copy: None,
+            irreplaceable: None,
         }
     }
 }

@@ -402,8 +402,9 @@ impl Peers {
             if incarnation.0 != 0 {
                 let host = self.conns.get(&id).map(Conn::description);
                 self.note(Notice::Invited(host.unwrap_or_default()));
-                let secrets = self.local.secrets.concat();
-                self.send_on(id, secrets.into(), backend, inputs);
+                // Its handshake has used this one. Any other may be newer than the invitation.
+                let secret = self.local.secrets[0].to_vec();
+                self.send_on(id, secret.into(), backend, inputs);
             }
             return;
         }

@@ -260,6 +260,8 @@ pub struct Reports {
     pub lacking_since: AtomicU64,
     /// What it has lacked.
     pub lack: Text,
+    /// The number of a witness that has no room for more commits; 0 if there is none.
+    pub full_witness: AtomicU32,
     /// The size of the group log, for the statistics view.
     pub log: super::health::LogReport,
     /// Health of the members, for the statistics view.

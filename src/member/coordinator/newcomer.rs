@@ -20,6 +20,7 @@ use pgr_core::ids::{GroupId, Oid};
 use pgr_core::mode::Release;
 use pgr_core::runtime::{join, start};
 use pgr_core::shmem::SlotNo;
+use std::cell::RefCell;
 use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -30,6 +31,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 const LONG_PAUSE: Duration = Duration::from_secs(10);
 /// Shortest time between two lines about the progress of a copy.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+thread_local! {
+    /// The providers whose copies have failed, with the latest at the end.
+    static ASKED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
 
 type Attempt = std::result::Result<(), String>;
 
@@ -147,12 +153,29 @@ fn is_meant_to_join(options: &Options) -> bool {
         && !start::has_had_log(&Path::new(shmem::DATA_DIR).join(DIR))
 }
 
-/// The seeds from a changing one on, so that a member whose copies fail is not asked each time.
+/// The seeds from a changing one on. Those whose copies have failed come last, in that order.
 fn rotated_seeds(options: &Options) -> Vec<String> {
     let mut seeds = all_seeds(options);
     let first = backend::now().unsigned_abs() as usize % seeds.len().max(1);
     seeds.rotate_left(first);
+    ASKED.with_borrow(|asked| seeds.sort_by_key(|seed| asked.iter().position(|it| it == seed)));
     seeds
+}
+
+/// Takes a copy. Returns only with the reason why it has not.
+fn copy(
+    site: &start::Site,
+    seed: String,
+    group: GroupId,
+    successor: Successor,
+    go_on: GoOn<'_>,
+) -> Attempt {
+    let why = guest::replace_data(site, &seed, group, successor, go_on);
+    ASKED.with_borrow_mut(|asked| {
+        asked.retain(|earlier| *earlier != seed);
+        asked.push(seed);
+    });
+    Err(why)
 }
 
 fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attempt {
@@ -173,13 +196,7 @@ fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attem
     site.disk().map_err(|e| e.to_string())?;
     guest::await_verdict(&mut OwnDataSearch::default(), go_on)?;
     if site.role != MemberRole::Witness {
-        return Err(guest::replace_data(
-            &site,
-            &seed,
-            state.group,
-            Successor::Newcomer,
-            go_on,
-        ));
+        return copy(&site, seed, state.group, Successor::Newcomer, go_on);
     }
     let own = resync_files::unlisted(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())?;
     let newest = *own.last().ok_or("it has no database")?;
@@ -209,13 +226,7 @@ fn join_again(group: GroupId, go_on: GoOn<'_>) -> Attempt {
         MemberRole::Witness => {
             become_witness(state, databases::oid(0), &shmem::applied().databases.list())
         }
-        _ => Err(guest::replace_data(
-            &site,
-            &seed,
-            group,
-            Successor::NewMember,
-            go_on,
-        )),
+        _ => copy(&site, seed, group, Successor::NewMember, go_on),
     }
 }
 

@@ -85,6 +85,9 @@ pub fn replace_data(
     let taken = receive(site, seed, group, go_on).and_then(|()| {
         search.seal();
         await_verdict(&mut search, go_on)?;
+        if successor == Successor::Newcomer {
+            super::offer::take().map_err(|e| e.to_string())?;
+        }
         let terms = Terms {
             successor,
             dispensable: search.dispensable(),

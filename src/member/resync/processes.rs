@@ -45,6 +45,7 @@ pub fn sender() -> Result<()> {
     connect_to_database()?;
     let mut packer = Packer {
         data_dir: Path::new(shmem::DATA_DIR),
+        pages: resync::PAGES,
         out: BufWriter::with_capacity(CHUNK_BYTES, socket),
     };
     let sent = send(&mut packer);
@@ -60,6 +61,7 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
             .map_err(failed)
     };
     let before = last_change()?;
+    let homes = resync_files::database_homes(packer.data_dir).map_err(failed)?;
     let tablespaces = named(resync_files::tablespaces(packer.data_dir).map_err(failed)?)?;
     resync::backup_start()?;
     let size = match shmem::group().all_run(Release::V0_6) {
@@ -79,6 +81,15 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
             "55000",
             "a tablespace was created or dropped meanwhile",
         ));
+    }
+    // Redo would copy the database from a folder that the copy may lack.
+    let now = resync_files::database_homes(packer.data_dir).map_err(failed)?;
+    if (now.iter()).any(|(oid, home)| homes.get(oid).is_some_and(|before| before != home)) {
+        let message = "a database was moved to another tablespace meanwhile";
+        return Err(PgError::new("55000", message));
+    }
+    if shmem::group().all_run(Release::V0_7) {
+        packer.offer(&super::offer::make()?).map_err(failed)?;
     }
     let mut nth = 0;
     while let Some(segment) = resync::backup_segment(nth)? {

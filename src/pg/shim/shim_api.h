@@ -357,6 +357,7 @@ extern bool pgr_shim_is_provider_set(void);
 extern void pgr_shim_terminate_sessions(const Oid *databases, size_t count);
 extern int	pgr_shim_backup_start(ErrorData **edata);
 extern int	pgr_shim_backup_stop(const char **label, ErrorData **edata);
+extern bool pgr_shim_page_is_sound(const uint8 *bytes, BlockNumber number);
 extern int	pgr_shim_backup_segment(uint64 nth, const char **name, ErrorData **edata);
 
 /* shim_heap.c */
@@ -723,6 +724,9 @@ extern int	pgr_shim_keep_settings(const char *const *assignments, int n, ErrorDa
 extern int	pgr_shim_end_settings(int level, ErrorData **edata);
 extern bool pgr_shim_allows_alter_system(void);
 extern bool pgr_shim_is_above_files(const char *name);
+extern bool pgr_shim_is_of_server(const char *name);
+extern const char *pgr_shim_setting(const char *name);
+extern bool pgr_shim_awaits_standby(void);
 extern void pgr_shim_alter_system_begin(void);
 extern void pgr_shim_alter_system_end(bool reload);
 

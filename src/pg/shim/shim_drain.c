@@ -16,13 +16,22 @@ extern bool pgr_turns_away(void);
 extern bool pgr_ends_session(const char *application);
 
 /*
- * Drivers ask by SHOW outside of a transaction block, or read what the server
- * reports unasked.  Neither has a snapshot, so queries get the true value.
+ * Drivers ask by SHOW outside of a transaction block.  That has no snapshot, so
+ * queries get the true value.  So do reports, which are made in no transaction.
  */
 static const char *
 show(bool is_read_only)
 {
-	return is_read_only || (!IsTransactionBlock() && !ActiveSnapshotSet() && pgr_turns_away()) ? "on" : "off";
+	bool		is_probe = IsTransactionState() && !IsTransactionBlock() && !ActiveSnapshotSet();
+
+	return is_read_only || (is_probe && pgr_turns_away()) ? "on" : "off";
+}
+
+bool
+pgr_is_unreported(const char *name)
+{
+	return strcmp(name, "default_transaction_read_only") == 0 &&
+		(pgr_is_read_only || (!DefaultXactReadOnly && pgr_turns_away()));
 }
 
 const char *

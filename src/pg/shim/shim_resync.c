@@ -8,10 +8,13 @@
 #include "postmaster/bgworker.h"
 #include "postmaster/postmaster.h"
 #include "replication/slot.h"
+#include "storage/bufpage.h"
+#include "storage/checksum.h"
 #include "storage/proc.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
 #include "utils/guc_tables.h"
+#include "utils/memutils.h"
 
 static BackupState backup;
 
@@ -66,6 +69,24 @@ int
 pgr_shim_backup_start(ErrorData **edata)
 {
 	PGR_GUARD(edata, backup_start());
+}
+
+/*
+ * As verify_page_checksum() of basebackup.c.  But a new page must be empty, and
+ * damage to its LSN does not excuse a page.
+ */
+bool
+pgr_shim_page_is_sound(const uint8 *bytes, BlockNumber number)
+{
+	PGAlignedBlock page;
+
+	if (!DataChecksumsEnabled())
+		return true;
+	memcpy(page.data, bytes, BLCKSZ);
+	if (PageIsNew(page.data))
+		return pg_memory_is_all_zeros(page.data, BLCKSZ);
+	return pg_checksum_page(page.data, number) == ((PageHeader) page.data)->pd_checksum ||
+		(PageGetLSN(page.data) >= backup.startpoint && PageGetLSN(page.data) <= GetXLogInsertRecPtr());
 }
 
 static char *

@@ -11,10 +11,14 @@
 #include "catalog/pg_am.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_index.h"
+#include "catalog/pg_ts_dict.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "nodes/pg_list.h"
+#include "replication/syncrep.h"
+#include "replication/walsender.h"
 #include "storage/lwlock.h"
+#include "tsearch/ts_cache.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
@@ -67,6 +71,28 @@ is_foreign_function(Oid function, void *unused)
 	return function >= FirstGenbkiObjectId;
 }
 
+static bool
+is_own_dictionary(Oid dictionary)
+{
+	return GetSysCacheOid1(TSDICTOID, Anum_pg_ts_dict_dicttemplate, ObjectIdGetDatum(dictionary)) < FirstNormalObjectId;
+}
+
+/* Is it a configuration of text search whose parser and dictionaries are PostgreSQL's own? */
+static bool
+is_own_search(Node *node)
+{
+	TSConfigCacheEntry *search;
+
+	if (!IsA(node, Const) || castNode(Const, node)->constisnull)
+		return false;
+	search = lookup_ts_config_cache(DatumGetObjectId(castNode(Const, node)->constvalue));
+	for (int token = 0; token < search->lenmap; token++)
+		for (int i = 0; i < search->map[token].len; i++)
+			if (!is_own_dictionary(search->map[token].dictIds[i]))
+				return false;
+	return search->prsId < FirstNormalObjectId;
+}
+
 /* False only of what is known to run nothing but PostgreSQL's own code. */
 static bool
 calls_foreign_code(Node *node, void *unused)
@@ -91,7 +117,9 @@ calls_foreign_code(Node *node, void *unused)
 		case T_ScalarArrayOpExpr:
 		case T_Var:
 			/* Text search calls the parsers and dictionaries of extensions. */
-			if (exprType(node) == REGCONFIGOID || exprType(node) == REGDICTIONARYOID ||
+			if (exprType(node) == REGCONFIGOID)
+				return !is_own_search(node);
+			if (exprType(node) == REGDICTIONARYOID ||
 				!pgr_is_inert_type(exprType(node)) ||
 				check_functions_in_node(node, is_foreign_function, NULL))
 				return true;
@@ -296,6 +324,25 @@ bool
 pgr_shim_is_above_files(const char *name)
 {
 	return find_option(name, false, true, DEBUG1)->source > PGC_S_FILE;
+}
+
+/* Whether no session, role or database has changed a setting. */
+bool
+pgr_shim_is_of_server(const char *name)
+{
+	return find_option(name, false, true, DEBUG1)->source <= PGC_S_ARGV;
+}
+
+const char *
+pgr_shim_setting(const char *name)
+{
+	return GetConfigOption(name, false, false);
+}
+
+bool
+pgr_shim_awaits_standby(void)
+{
+	return SyncRepStandbyNames[0] != '\0' && SyncRepRequested();
 }
 
 void

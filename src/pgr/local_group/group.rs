@@ -2,7 +2,7 @@
 
 use super::server::{StopMode, wait_closely};
 use super::{Account, LocalGroupError, Result, Server, db_error, status};
-use pgr_core::datadir::auto_conf;
+use pgr_core::datadir::{auto_conf, join_signal};
 use std::fmt::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -451,6 +451,7 @@ impl LocalGroup {
             ],
         )?;
         auto_conf::reset_gcs(&server.data)
+            .and_then(|()| std::fs::write(server.data.join(join_signal::NAME), ""))
             .map_err(|e| LocalGroupError::on(&server, "configuring the copy", e))?;
         self.prepared(server)
     }

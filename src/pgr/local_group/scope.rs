@@ -8,9 +8,14 @@ const DATABASES: &str =
         SELECT FROM pg_shdepend m WHERE (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g'))
     FROM pg_database d, pg_stat_get_replication_group() g ORDER BY 1";
 
-const UNLOGGED: &str =
-    "SELECT format('unlogged table %s in database %I', oid::regclass, current_database())
-    FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1";
+/// The unlogged relations with their cure, less the sequences that follow their tables.
+const UNLOGGED: &str = "SELECT format('unlogged %s %s in database %I; ALTER %s ... SET LOGGED shares it',
+        kind, oid::regclass, current_database(), upper(kind))
+    FROM pg_class c, CAST(CASE relkind WHEN 'r' THEN 'table' WHEN 'S' THEN 'sequence' END AS text) kind
+    WHERE relpersistence = 'u' AND kind IS NOT NULL AND NOT EXISTS (
+        SELECT FROM pg_depend JOIN pg_class t ON (refclassid, refobjid) = (t.tableoid, t.oid)
+        WHERE (classid, objid, c.relkind, t.relpersistence) = (c.tableoid, c.oid, 'S', 'u') AND deptype IN ('a', 'i'))
+    ORDER BY 1";
 
 /// Databases that let administrators in while their member is closed.
 pub const FOR_MAINTENANCE: [&str; 2] = ["postgres", "template1"];

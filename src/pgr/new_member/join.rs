@@ -10,6 +10,8 @@ use local_group::Result;
 use local_group::libpq::Conninfo;
 use local_group::scope::FOR_MAINTENANCE;
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use pgr_core::datadir::group_file::INVITATION;
+use pgr_core::datadir::join_signal;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::fd::AsRawFd as _;
@@ -79,6 +81,12 @@ pub fn join(request: &Request, votes: bool) -> Result<()> {
         configuration::write(&plan.data, name, content)?;
     }
     configuration::configure(&plan.data, &settings, &request.config)?;
+    if !plan.data.join(&source.secret).exists() {
+        // The session may have ended during the copy, and an invitation must be fresh.
+        let invitation = SourceServer::connect(&request.from)?.invitation()?;
+        configuration::write(&plan.data, INVITATION, invitation)?;
+    }
+    configuration::write(&plan.data, join_signal::NAME, "")?;
     say(&format!(
         "starting the server, with listen_addresses = '{}' and port {}",
         plan.client_hosts.join(","),

@@ -79,6 +79,11 @@ impl SourceServer {
         scope::databases(&mut self.connection).map_err(during(STEP))
     }
 
+    /// With this, one of the members gives the group's secret to a new server.
+    pub fn invitation(&mut self) -> Result<String> {
+        self.value("SELECT invitation FROM pg_replication_copy_start()")
+    }
+
     pub fn setting(&mut self, name: &str) -> Result<String> {
         self.value(&format!("SHOW {name}"))
     }

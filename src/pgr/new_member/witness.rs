@@ -33,7 +33,7 @@ pub fn witness(request: &Request) -> Result<()> {
     let mut say = progress();
     let database = source.application_database()?;
     let superuser = source.value("SELECT rolname FROM pg_roles WHERE oid = 10")?;
-    let invitation = source.value("SELECT invitation FROM pg_replication_copy_start()")?;
+    let invitation = source.invitation()?;
     let mut settings = plan.settings();
     settings.extend(SETTINGS.map(|(name, value)| Setting::new(name, value)));
     let inherited = source.query(INHERITED)?;

@@ -3,7 +3,7 @@
 use super::disk::MAY_READ_NOTE;
 use crate::target::{REFUSED, SUPERVISED};
 use local_group::libpq::{Connection, Result, Row};
-use pgr_core::datadir::configuration::is_own;
+use pgr_core::datadir::configuration::Kind;
 use std::collections::BTreeMap;
 
 /// `reset_val` is free of what this session has SET. What the client has sent hides the server's
@@ -39,30 +39,6 @@ const OF_SESSION: &[&str] = &[
     "replication_consistency",
 ];
 
-/// Beginnings of the names and categories of settings that follow from the size of a machine, or
-/// from a job that only it has.
-const TUNING: &[&str] = &[
-    "Query Tuning",
-    "Reporting and Logging",
-    "Resource Usage",
-    "Statistics",
-    "Vacuuming",
-    "Write-Ahead Log / Archiving",
-    "Write-Ahead Log / Checkpoints",
-    "max_connections",
-    "replication_helpers",
-    "replication_imessage_buffers",
-    "replication_lock_buffers",
-    "replication_log_keep_size",
-    "replication_max_helpers",
-    // Data directories of earlier releases have no certificate.
-    "ssl",
-    "wal_buffers",
-];
-
-/// It is in the category of memory, but every member must have room for a prepared transaction.
-const NO_TUNING: &str = "max_prepared_transactions";
-
 /// The text settings whose values may be shown, by the beginning of their name or category. Any
 /// other could hold a password, as commands do.
 const HARMLESS_TEXTS: &[&str] = &[
@@ -76,16 +52,6 @@ const HARMLESS_TEXTS: &[&str] = &[
     "replication_singleton_workers",
     "unix_socket_",
 ];
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// It is not compared.
-    Own,
-    /// A difference may be intended.
-    Tuning,
-    /// A difference is a problem. That holds for every setting that is not listed.
-    Common,
-}
 
 pub struct Setting {
     /// With its unit.
@@ -108,12 +74,9 @@ impl Setting {
                 (Some(amount), unit) if amount > 0.0 => format!("{}{unit}", row.text(1)),
                 _ => row.text(1).into(),
             },
-            kind: if is_own(name, category) || OF_SESSION.contains(&name) {
-                Kind::Own
-            } else if is_in(TUNING) && name != NO_TUNING {
-                Kind::Tuning
-            } else {
-                Kind::Common
+            kind: match OF_SESSION.contains(&name) {
+                true => Kind::Own,
+                false => Kind::of(name, category),
             },
             is_default: row.is_true(5),
             may_be_shown: !row.is_true(4) || is_in(HARMLESS_TEXTS),

@@ -108,17 +108,6 @@ pub(super) fn turns_away(error: &str) -> bool {
     signs.iter().any(|sign| error.contains(sign))
 }
 
-/// Whether a member has let `pgr` in, and a query has failed for another reason than the role's
-/// rights. Only the error of a statement begins with its SQLSTATE.
-pub(super) fn fails_query(error: &str) -> bool {
-    let is_sqlstate = |code: &str| {
-        code.len() == 5
-            && (code.bytes()).all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase())
-            && code.bytes().any(|byte| byte.is_ascii_digit())
-    };
-    (error.split_once(": ")).is_some_and(|(code, _)| is_sqlstate(code) && code != "42501")
-}
-
 impl Archiving {
     pub fn name(self) -> Option<&'static str> {
         match self {

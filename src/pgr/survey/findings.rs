@@ -3,8 +3,9 @@
 use super::Survey;
 use super::archive::Backlog;
 use super::backups::BackupState;
-use super::configuration::{Kind, Rules};
-use super::facts::{Archiving, Facts, admits, fails_query, turns_away};
+use super::configuration::Rules;
+use super::facts::{Archiving, Facts, admits, turns_away};
+use pgr_core::datadir::configuration::Kind;
 use std::collections::BTreeSet;
 
 /// Two clocks may be this far apart. Beyond that, `now()` misleads those who choose a restore's
@@ -33,12 +34,8 @@ impl Survey {
                     let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
                     if turns_away(&why) {
                         (found.problems).push(format!("member {id} lets no new client in: {why}"));
-                    } else if fails_query(&why) {
-                        (found.problems).push(format!("member {id} can't be checked: {why}"));
                     } else {
-                        (found.notes).push(format!(
-                            "member {id} is not compared with the others: {why}"
-                        ));
+                        (found.problems).push(format!("member {id} can't be checked: {why}"));
                     }
                 }
             }
@@ -75,7 +72,7 @@ impl Survey {
                 .iter()
                 .any(|(_, facts)| facts.configuration.rules.is_none())
         {
-            (found.notes).push(
+            (found.problems).push(
                 "the rules of access are not compared, because that needs a superuser".into(),
             );
         }
@@ -141,7 +138,7 @@ impl Findings {
             let backlog = backlog.map(|text| format!(": {text}")).unwrap_or_default();
             problems.push(format!("fails to archive its WAL{backlog}"));
         } else if facts.archiving == Archiving::Unknown {
-            notes.push(
+            problems.push(
                 "is not checked for an archive that hangs, because that needs pg_monitor".into(),
             );
         }
@@ -456,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_turns_all_clients_away_is_a_problem_and_a_wrong_password_a_note() {
+    fn a_member_that_turns_all_clients_away_or_only_this_one_is_a_problem() {
         let with =
             |why: &str| Survey([(1, Ok(Facts::default())), (2, Err(why.into()))].into()).findings();
         for why in [
@@ -469,8 +466,7 @@ mod tests {
             assert_eq!(with(why).problems, [problem]);
         }
         let refused = with("FATAL: password authentication failed");
-        assert!(refused.problems.is_empty());
-        assert!(refused.notes[0].starts_with("member 2 is not compared"));
+        assert!(refused.problems[0].starts_with("member 2 can't be checked"));
 
         // A superuser still gets in.
         let full = Facts {

@@ -2,8 +2,9 @@
 //! stay readable, so that an administrator can see what is wrong.
 
 use super::nodes::{node, nodes};
-use crate::pg::guard::{Result, boundary};
+use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::{relation, sys};
+use crate::process::left;
 use crate::worker::{consistency, errors, fresh};
 use pgr_core::ids::FIRST_NORMAL_OID;
 
@@ -19,10 +20,28 @@ extern "C" fn check_permissions(
     _permissions: *mut sys::List,
     _reports: bool,
 ) -> bool {
-    if fresh::refuses_rows() {
+    if fresh::refuses_rows() || fresh::is_left_behind() {
         boundary(|| refuse(entries));
     }
     true
+}
+
+/// Called before a large object is opened.
+pub fn check_large_object() -> Result<()> {
+    match fresh::refuses_rows() || fresh::is_left_behind() {
+        true => Err(refusal(sys::AccessShareLock)),
+        false => Ok(()),
+    }
+}
+
+/// The error for a statement that locks rows in this mode.
+fn refusal(mode: u32) -> PgError {
+    match (fresh::is_left_behind(), mode) {
+        (true, sys::AccessShareLock) => left::closed(),
+        (true, _) => left::refused(),
+        (false, sys::AccessShareLock) => consistency::unordered(),
+        (false, _) => errors::unavailable(),
+    }
 }
 
 fn refuse(entries: *mut sys::List) -> Result<()> {
@@ -30,7 +49,7 @@ fn refuse(entries: *mut sys::List) -> Result<()> {
     for entry in nodes(entries) {
         // SAFETY: a range table.
         let entry = unsafe { node::<sys::RangeTblEntry>(entry) };
-        if entry.relid >= FIRST_NORMAL_OID
+        if (entry.relid >= FIRST_NORMAL_OID || entry.relid == sys::LargeObjectRelationId)
             && matches!(
                 relation::persistence_and_kind(entry.relid)?,
                 (b'p', b'r' | b'p' | b'm' | b'S')
@@ -39,9 +58,5 @@ fn refuse(entries: *mut sys::List) -> Result<()> {
             strongest = strongest.max(Some(entry.rellockmode.cast_unsigned()));
         }
     }
-    match strongest {
-        None => Ok(()),
-        Some(sys::AccessShareLock) => Err(consistency::unordered()),
-        Some(_) => Err(errors::unavailable()),
-    }
+    strongest.map_or(Ok(()), |mode| Err(refusal(mode)))
 }

@@ -233,6 +233,9 @@ fn a_custom_parameter_travels_only_where_code_may_read_it() {
     group.execute(1, "CREATE INDEX i ON t (seen(id))");
     run(&mut client, "VACUUM t");
     group.assert_identical();
+    let search = "CREATE TABLE words (w text);
+        CREATE INDEX ON words USING gin (to_tsvector('english', w))";
+    client.batch_execute(search).expect(search);
     assert!(!is_stored("first secret"));
     run(
         &mut client,

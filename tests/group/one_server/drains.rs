@@ -16,8 +16,7 @@ fn drain(group: &TestGroup, member: usize) {
     assert!(is_drained, "{said}");
 }
 
-/// The members that libpq and tokio-postgres choose from a list of all. One reads what the server
-/// reports, and the other asks by SHOW.
+/// The members that libpq and tokio-postgres choose from a list of all.
 fn chosen(group: &TestGroup) -> [String; 2] {
     let ports = Vec::from_iter(group.servers.iter().map(|server| server.port.to_string()));
     let all = format!(
@@ -59,6 +58,12 @@ fn new_clients_pass_a_drained_member_by_and_it_refuses_none() {
     assert_eq!(chosen(&group), ["2"; 2]);
     let mut late = group.client(1);
     assert_eq!([shown(&mut early), shown(&mut late)], ["off", "on"]);
+    // A pooler would tell its clients that for good.
+    let reported = |member| {
+        let mut parameters = crate::wire::Session::connect(&group, member).parameters;
+        parameters.remove("default_transaction_read_only")
+    };
+    assert_eq!([reported(1), reported(2)], [None, Some("off".into())]);
     run(&mut late, "INSERT INTO items VALUES (1)");
     assert_eq!(
         text(&mut late, "current_setting('transaction_read_only')"),

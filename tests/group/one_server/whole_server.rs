@@ -18,6 +18,10 @@ fn a_group_of_one_adds_its_databases_while_they_are_in_use() {
         );
     }
     run(
+        &mut admin,
+        "ALTER DATABASE unfit SET replication_unlogged_tables = local",
+    );
+    run(
         &mut connect(&group, 1, "unfit"),
         "CREATE UNLOGGED TABLE u (id int4 REFERENCES t)",
     );
@@ -136,14 +140,8 @@ fn unlogged_tables_are_shared_and_survive_a_crash_unless_they_are_local() {
     );
     crash(&group, 3);
     group.start(3);
-    assert_eq!(group.assert_identical(), 3);
-    assert_eq!(
-        number(
-            &mut group.client(1),
-            "SELECT count(*) FROM (TABLE own UNION ALL TABLE old) s"
-        ),
-        0
-    );
+    assert_eq!(group.assert_identical(), 4);
+    assert_eq!(number(&mut group.client(1), "SELECT count(*) FROM own"), 0);
 }
 
 #[test]

@@ -147,3 +147,28 @@ fn silence_or_a_gap_that_stays_ends_the_transfer() {
     let close = over_the_wire(&Frame::Close("why".into()));
     assert_eq!(sending.take(close, now), Err("why".into()));
 }
+
+#[test]
+fn a_source_that_hangs_ends_the_transfer_but_a_checkpoint_may_take_longer() {
+    struct Hung;
+    impl Read for Hung {
+        fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
+            Err(ErrorKind::WouldBlock.into())
+        }
+    }
+    let ticks_until_end = |first: &[u8]| {
+        let (mut sending, mut source) = (Sending::default(), Read::chain(first, Hung));
+        let mut goes_on = || {
+            sending.pump(&mut source, Duration::ZERO, &mut Vec::new())?;
+            sending.take(Frame::Ack(first.len() as u64), Duration::ZERO)?;
+            sending.tick(None)
+        };
+        (0..2 * SILENCE_TICKS.1)
+            .take_while(|_| goes_on().is_ok())
+            .count() as u64
+    };
+    assert_eq!(
+        (ticks_until_end(b"begun"), ticks_until_end(b"")),
+        SILENCE_TICKS
+    );
+}

@@ -82,6 +82,9 @@ pub struct Vitals {
     pub lease: LeaseWish,
     /// The secrets that it uses and accepts.
     pub secrets: Option<Fingerprints>,
+    /// Whether it is a witness whose disk is full of commits that only one server has. Releases
+    /// before 0.7.0 don't tell that.
+    pub is_log_full: bool,
 }
 
 impl Vitals {
@@ -153,6 +156,9 @@ impl Frame {
             self.links.put(&mut out);
             let words = v.secrets.into_iter().flat_map(Fingerprints::words);
             words.for_each(|word| word.put(&mut out));
+            if v.is_log_full && v.secrets.is_some() {
+                out.put_u8(1);
+            }
         }
         out.into()
     }
@@ -188,6 +194,7 @@ impl Frame {
             let v = &mut frame.vitals;
             (v.delivered, v.copy, v.lease, frame.links) = (Some(delivered), copy, lease, links);
             v.secrets = Codec::get(rest).map(|((a, b), c)| Fingerprints::of_words([a, b, c]));
+            v.is_log_full = v.secrets.is_some() && rest.first() == Some(&1);
         }
         Some(frame)
     }

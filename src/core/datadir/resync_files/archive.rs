@@ -4,9 +4,14 @@
 //! ends with [`END`] is whole.
 
 use super::files::{list, name, sync};
+use super::relations::{Discarded, Name, Pages};
 use super::space::advice;
-use super::{DATA, HISTORY, SPARE_TABLESPACES, STAGED, TABLESPACES, WAL, folder, version_folders};
+use super::{
+    DATA, HISTORY, OFFERED, SPARE_TABLESPACES, STAGED, TABLESPACES, WAL, folder, version_folders,
+};
+use crate::codec::Codec;
 use crate::datadir::missing::found;
+use crate::datadir::offer::Offer;
 use crate::datadir::room::Needs;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -52,9 +57,23 @@ fn invalid(what: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("the copy has {what}"))
 }
 
-/// Whether a file or folder with this name belongs into a copy.
-fn is_sent(name: &str) -> bool {
-    !(name.is_empty() || name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init"))
+/// The files and folders in a folder that belong into a copy.
+fn sent_entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut entries = list(folder)?;
+    let discarded = Discarded::among(entries.iter().map(|entry| name(entry)));
+    entries.retain(|entry| {
+        let name = name(entry);
+        let is_passing = name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init");
+        !(name.is_empty() || is_passing || discarded.has(name))
+    });
+    Ok(entries)
+}
+
+/// The segment of a relation that lies at this path in the data directory.
+fn segment_at(path: &str) -> Option<u32> {
+    let ((top, _), (_, file)) = (path.split_once('/')?, path.rsplit_once('/')?);
+    let has_relations = ["base", "global", TABLESPACES].contains(&top);
+    Some(Name::parse(file).filter(|_| has_relations)?.segment)
 }
 
 /// The bytes of the files that [`Packer::data`] would add now.
@@ -78,8 +97,8 @@ fn tablespace_size(data_dir: &Path, oid: u32) -> io::Result<u64> {
 fn size_below(mut paths: Vec<PathBuf>) -> io::Result<u64> {
     let mut bytes = 0;
     while let Some(path) = paths.pop() {
-        match found(fs::metadata(&path))?.filter(|_| is_sent(name(&path))) {
-            Some(folder) if folder.is_dir() => paths.extend(list(&path)?),
+        match found(fs::metadata(&path))? {
+            Some(folder) if folder.is_dir() => paths.extend(sent_entries(&path)?),
             Some(file) => bytes += file.len(),
             None => {}
         }
@@ -96,6 +115,8 @@ fn has_files(top: &str) -> bool {
 pub struct Packer<'a, W> {
     /// The data directory.
     pub data_dir: &'a Path,
+    /// How its pages are checked.
+    pub pages: Pages,
     /// The stream.
     pub out: W,
 }
@@ -151,16 +172,26 @@ impl<W: Write> Packer<'_, W> {
             return self.control_file(path);
         }
         if !file.metadata()?.is_dir() {
-            return self.file(path, &mut file);
+            return match segment_at(path) {
+                Some(segment) => self.relation(path, &file, segment),
+                None => self.file(path, &mut file),
+            };
         }
         self.record(FOLDER, path)?;
-        for entry in list(&self.data_dir.join(path))? {
-            let name = name(&entry);
-            if is_sent(name) {
-                self.tree(&format!("{path}/{name}"))?;
+        let entries = sent_entries(&self.data_dir.join(path))?;
+        (entries.iter()).try_for_each(|entry| self.tree(&format!("{path}/{}", name(entry))))
+    }
+
+    fn relation(&mut self, path: &str, file: &File, segment: u32) -> io::Result<()> {
+        let pages = self.pages;
+        self.checked_file(path, &mut &*file, |offset, chunk| {
+            match pages.check((file, segment), offset, chunk)? {
+                None => Ok(()),
+                Some(page) => Err(io::Error::other(format!(
+                    "block {page} in file \"{path}\" of the provider is damaged"
+                ))),
             }
-        }
-        Ok(())
+        })
     }
 
     /// A read that meets a checkpoint's write may be torn, and WAL does not mend this file.
@@ -175,17 +206,35 @@ impl<W: Write> Packer<'_, W> {
 
     /// Adds a file with this content.
     pub fn file(&mut self, path: &str, content: &mut dyn Read) -> io::Result<()> {
+        self.checked_file(path, content, |_, _| Ok(()))
+    }
+
+    /// The file ends with its first short chunk, so all chunks begin with a page.
+    fn checked_file(
+        &mut self,
+        path: &str,
+        content: &mut dyn Read,
+        check: impl Fn(u64, &mut [u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
         self.record(FILE, path)?;
         let mut chunk = Vec::with_capacity(CONTENT_BYTES_MAX);
-        while content
-            .take(CONTENT_BYTES_MAX as u64)
-            .read_to_end(&mut chunk)?
-            > 0
-        {
-            self.record(BYTES, &chunk)?;
+        for offset in (0..).step_by(CONTENT_BYTES_MAX) {
             chunk.clear();
+            (content.take(CONTENT_BYTES_MAX as u64)).read_to_end(&mut chunk)?;
+            check(offset, &mut chunk)?;
+            if !chunk.is_empty() {
+                self.record(BYTES, &chunk)?;
+            }
+            if chunk.len() < CONTENT_BYTES_MAX {
+                break;
+            }
         }
         Ok(())
+    }
+
+    /// Adds the configuration that a newcomer takes from this server.
+    pub fn offer(&mut self, offer: &Offer) -> io::Result<()> {
+        self.file(OFFERED, &mut &offer.encoded()[..])
     }
 
     /// Adds a file of `pg_wal`. The sender archives it, so the receiver must not.
@@ -307,7 +356,12 @@ impl Places<'_> {
     fn of(&self, path: &str) -> io::Result<PathBuf> {
         let path = Path::new(path);
         let is_plain = path.components().all(|c| matches!(c, Component::Normal(_)));
-        if !is_plain || !DATA.iter().any(|top| path.starts_with(top)) {
+        if !is_plain
+            || !DATA
+                .iter()
+                .chain([&OFFERED])
+                .any(|top| path.starts_with(top))
+        {
             return Err(invalid("a file outside of the data"));
         }
         let mut staged = self.staged.iter();

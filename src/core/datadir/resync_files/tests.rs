@@ -3,6 +3,12 @@ use super::*;
 use crate::ids::{Gid, GroupId, Oid};
 use std::os::unix::fs::symlink;
 
+const PAGES: relations::Pages = relations::Pages {
+    bytes: 8192,
+    in_segment: 1,
+    is_sound: |_, _| true,
+};
+
 /// A server in `own`, with its WAL and a tablespace beside it, and a provider in `other`.
 struct Servers(PathBuf);
 
@@ -83,6 +89,7 @@ impl Servers {
         let mut stream = Vec::new();
         let mut packer = Packer {
             data_dir: &self.0.join("other"),
+            pages: PAGES,
             out: &mut stream,
         };
         packer
@@ -256,6 +263,7 @@ fn each_disk_needs_room_for_its_part_and_the_advice_empties_all_of_them() {
     let mut stream = Vec::new();
     let mut packer = Packer {
         data_dir: &servers.0.join("other"),
+        pages: PAGES,
         out: &mut stream,
     };
     assert!(packer.sizes(&[(30, "fast".into())].into()).unwrap() > 2 * free);

@@ -45,6 +45,9 @@ impl Marks<'_> {
         if let Some((gid, bytes)) = keep.copy {
             cut = older(cut, newer(self.for_copy(gid)?, before(bytes)?));
         }
+        if let Some(gid) = keep.irreplaceable {
+            cut = older(cut, self.newest(|mark| mark.gid <= gid)?);
+        }
         Some(older(cut, self.for_copy(own)?))
     }
 }
@@ -101,6 +104,15 @@ mod tests {
         assert_eq!(cut((30, 200), keep, ALL, ALL), 20);
         assert_eq!(cut((31, 95), keep, Gid(94), ALL), 30);
         assert_eq!(cut((31, 95), keep, ALL, ALL), 90);
+    }
+
+    #[test]
+    fn what_only_one_server_has_stays_beyond_any_size() {
+        let keep = Retention {
+            irreplaceable: Some(Gid(25)),
+            ..Retention::of(10)
+        };
+        assert_eq!(cut((0, 0), keep, ALL, Gid(25)), 20);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Invitations. A base backup has one in place of the group's secret. For some days, a member gives
-//! the secret to who shows it.
+//! Invitations. A superuser gets one for a new member. For some days, a member gives the secret
+//! that it was made of to who shows it.
 //!
 //! ```text
 //! until SECONDS     since 1970

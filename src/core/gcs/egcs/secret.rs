@@ -53,7 +53,7 @@ impl fmt::Display for AuthError {
             Self::Dates => {
                 "a certificate has expired or is not yet valid, or the clock of one end is wrong"
             }
-            Self::Ended => "the invitation in its base backup has ended",
+            Self::Ended => "its invitation has ended",
             Self::Plain => "the other end does not encrypt: it is of an earlier release",
             Self::TooLong => "a frame is too long",
             Self::Sequence => "a frame was repeated, left out or moved",

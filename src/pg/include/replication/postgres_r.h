@@ -280,6 +280,23 @@ extern const char *pgr_show_read_only(void);
 extern const char *pgr_show_default_read_only(void);
 
 /*
+ * Is a parameter left out of the first reports?  A pooler keeps those for all
+ * its later clients, so a passing state of the member must not be among them.
+ * libpq then asks with SHOW.
+ */
+extern bool pgr_is_unreported(const char *name);
+
+/* Refuses to read a large object that may be old. */
+extern void pgr_do_opens_large_object(void);
+
+static inline void
+pgr_opens_large_object(void)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_opens_large_object();
+}
+
+/*
  * The number of sessions that have asked all others to end.  It points into
  * shared memory (or to a constant, when there is none).
  */
@@ -1814,18 +1831,7 @@ pgr_subscription_begins(XLogRecPtr start)
 
 /* ---------------- base backups ---------------- */
 
-/* A base backup has this in place of the secret of this server's group. */
-#define PGR_INVITATION_FILE "pg_group.invitation"
-
-/* The text of that file; NULL if the backup leaves nothing out. */
-extern const char *pgr_do_invitation(void);
 extern bool pgr_do_leaves_out(const char *path);
-
-static inline const char *
-pgr_invitation(void)
-{
-	return pgr_helper_slots() != 0 ? pgr_do_invitation() : NULL;
-}
 
 /* Is a base backup made without this file of the data directory? */
 static inline bool

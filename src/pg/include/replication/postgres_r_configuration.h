@@ -36,7 +36,8 @@ extern bool pgr_names_rules(const char *name);
  */
 extern void pgr_alter_group(const char *name, const char *value);
 
-/* After any other ALTER SYSTEM SET or RESET. */
+/* Before and after any other ALTER SYSTEM SET or RESET. */
+extern void pgr_alters_member(const char *name, const char *value);
 extern void pgr_altered_member(const char *name);
 
 /* Like ParseConfigFile(), for the group's settings if there are any. */

@@ -22,6 +22,7 @@ use crate::target::{RESTART, TargetServer};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
 use pgr_core::datadir::group_file::{self, INVITATION, State};
+use pgr_core::datadir::join_signal;
 use pgr_core::gcs::options::{self as gcs, DEFAULT_SECRET};
 use std::path::PathBuf;
 use std::process::Command;
@@ -483,6 +484,7 @@ impl Scheduler {
             &identity,
             DEFAULT_SECRET,
             INVITATION,
+            join_signal::NAME,
             Current::FILE,
             RESTART,
         ];
