@@ -9,8 +9,7 @@ use crate::process::{configuration, databases, drain, membership, singleton};
 use crate::worker::locks::session;
 use crate::worker::login;
 use pgr_core::shmem::part::ProcessKind;
-use std::cell::RefCell;
-use std::ffi::{CStr, CString, c_char, c_void};
+use std::ffi::{CStr, c_char, c_void};
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_refresh() {

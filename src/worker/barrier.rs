@@ -192,6 +192,6 @@ pub(super) fn next_wait() -> u64 {
     state::session(|s| {
         s.waits += 1;
         // The previous session in this slot may have left an answer behind.
-        WAITS | u64::from(std::process::id()) << WAIT_BITS | s.waits % (1 << WAIT_BITS)
+        WAITS | (u64::from(std::process::id()) << WAIT_BITS) | (s.waits % (1 << WAIT_BITS))
     })
 }
