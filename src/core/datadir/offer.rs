@@ -141,19 +141,23 @@ mod tests {
     use crate::codec::Codec;
 
     fn installed(offer: &Offer, own: [&str; 3]) -> io::Result<[String; 3]> {
-        let folder = tempfile::tempdir()?;
-        let paths = ["settings", "hba", "ident"].map(|name| folder.path().join(name));
+        let test = (std::process::id(), std::thread::current().id());
+        let folder = std::env::temp_dir().join(format!("pgr-offer-{test:?}"));
+        fs::create_dir_all(&folder)?;
+        let paths = ["settings", "hba", "ident"].map(|name| folder.join(name));
         for (path, content) in paths.iter().zip(own) {
             fs::write(path, content)?;
         }
         let [settings, hba, ident] = paths.each_ref().map(|path| &**path);
         let offer = Offer::decoded(&offer.encoded()).unwrap();
-        offer.install(Files {
+        let outcome = offer.install(Files {
             settings,
             hba,
             ident,
-        })?;
-        Ok(paths.map(|path| fs::read_to_string(path).unwrap()))
+        });
+        let contents = paths.map(|path| fs::read_to_string(path).unwrap());
+        fs::remove_dir_all(folder)?;
+        outcome.map(|()| contents)
     }
 
     #[test]

@@ -107,7 +107,6 @@ impl Pages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Write as _;
 
     #[test]
     fn only_the_empty_fork_of_an_unlogged_relation_is_kept() {
@@ -132,8 +131,10 @@ mod tests {
             in_segment: 10,
             is_sound: |page, number| page == [number as u8; 2],
         };
-        let mut file = tempfile::tempfile().unwrap();
-        file.write_all(&[10, 10, 11, 11, 12, 12, 13, 0]).unwrap();
+        let path = std::env::temp_dir().join(format!("pgr-pages-{}", std::process::id()));
+        std::fs::write(&path, [10, 10, 11, 11, 12, 12, 13, 0]).unwrap();
+        let file = File::open(&path).unwrap();
+        std::fs::remove_file(path).unwrap();
         let mut torn = [11, 0, 12, 12];
         assert_eq!(pages.check((&file, 1), 2, &mut torn).unwrap(), None);
         assert_eq!(torn, [11, 11, 12, 12]);
