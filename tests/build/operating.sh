@@ -231,7 +231,9 @@ abandoned() {
 }
 step "after a lost majority, empty machines join the survivor's new group" logged abandoned
 page_says() { on d curl -s --noproxy '*' "http://$1:8008/status" | grep "$2" >/dev/null; }
-step "pgr status tells that they lack a rule" refused 'differ in the rules of pg_hba.conf' \
+step "they have its rules" grep -q 'guest all reject' "${data_of[b]}/pg_hba.conf"
+echo 'host all visitor all reject' >>"${data_of[a]}/pg_hba.conf"
+step "pgr status tells that they lack a later one" refused 'differ in the rules of pg_hba.conf' \
 	on a pgr status -D data
 step "so does the page" at_last page_says b 'differ in the rules of pg_hba.conf'
 returns_as() { # role
@@ -252,5 +254,8 @@ keep_out() {
 	sed -i '1i host all postgres all reject' "${data_of[$1]}/pg_hba.conf" && attempt "$1" pg_ctl -D data reload
 }
 notices() { refused 'pg_hba.conf for this login' on "$1" env -u PGPASSWORD -u POSTGRES_PASSWORD pgr status -D data; }
-rejected() { each keep_out a b && each 'at_last notices' a c && keep_out c && at_last is_sound c; }
+is_blind() {
+	refused "can't be checked" on "$1" pgr status -D data && ! grep -q 'for this login' "$work/log"
+}
+rejected() { each keep_out a b && each 'at_last notices' a c && keep_out c && at_last is_blind c; }
 step "pgr status needs no password to tell that only some members reject the superuser" rejected

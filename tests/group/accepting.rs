@@ -82,7 +82,9 @@ fn value(server: &Server, database: &str, sql: &str) -> String {
 
 #[test]
 fn a_server_with_other_databases_takes_that_of_a_group() {
-    let mut group = group_with("accepting", filled_first(2), SCHEMA);
+    let mut options = filled_first(2);
+    options.configuration += "replication_unlogged_tables = local\n";
+    let mut group = group_with("accepting", options, SCHEMA);
     let server = other_server(&group);
     let accept = "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app";
     let stop = AtomicBool::new(false);

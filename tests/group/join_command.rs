@@ -139,7 +139,8 @@ fn a_witness_votes_and_a_far_member_does_not() {
     let wanted = format!(
         r#"{{"leader": 2, "members": [{{"member_id": 3, "role": "witness", "state": "witness"}}, {{"role": "non_voter", "address": "{advertise}"}}]}}"#
     );
-    let status = || pgr(&group, &["status", "--json", &url], &[]);
+    let everywhere = crate::pgr_command::all_servers(&group, "app");
+    let status = || pgr(&group, &["status", "--json", &everywhere], &[]);
     let is_shown =
         |(succeeded, json): (bool, String)| succeeded && contains(&group, &json, &wanted);
     wait_for(TIMEOUT, || is_shown(status()).then_some(()))

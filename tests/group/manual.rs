@@ -233,7 +233,11 @@ fn a_running_group_is_watched_and_changed() {
     );
     assert_eq!(psql(third, "shop", &read), "7");
 
-    let status = sh(&group, &recipe("pgr: Status"));
+    let all = crate::pgr_command::all_servers(&group, "postgres");
+    let status = sh(
+        &group,
+        &recipe("pgr: Status").replace("host=10.0.0.1", &all),
+    );
     assert!(
         status.contains("the leader is member 2") && status.contains("scratch"),
         "{status}"

@@ -152,7 +152,8 @@ fn the_last_backup_is_shown(group: &TestGroup, health: &Health) -> postgres::Cli
         let sql = format!("SELECT set_config('application_name', {name}, false)");
         scheduler.batch_execute(&sql).expect(&sql);
         let is_problem = text.starts_with("member");
-        let (succeeded, status) = pgr(group, &["status", "-D", "m1"], &[]);
+        let all = crate::pgr_command::all_servers(group, "postgres");
+        let (succeeded, status) = pgr(group, &["status", &all], &[]);
         assert!(succeeded != is_problem && status.contains(text), "{status}");
         assert!(health.get("/status").1.contains(text), "{text}");
         let metrics = health.get("/metrics").1;

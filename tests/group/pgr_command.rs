@@ -15,6 +15,14 @@ pub fn pgr(group: &TestGroup, arguments: &[&str], environment: &[(&str, &str)]) 
     (output.status.success(), text)
 }
 
+/// A connection string with all servers, because `pgr` can't guess their ports.
+pub fn all_servers(group: &TestGroup, database: &str) -> String {
+    let ports = Vec::from_iter(group.servers.iter().map(|server| server.port.to_string()));
+    let hosts = vec!["127.0.0.1"; ports.len()].join(",");
+    let ports = ports.join(",");
+    format!("host={hosts} port={ports} user=postgres dbname={database}")
+}
+
 /// Whether a JSON document contains another one, as the server's `@>` has it.
 pub fn contains(group: &TestGroup, document: &str, part: &str) -> bool {
     let sql = "SELECT $1::text::jsonb @> $2::text::jsonb";

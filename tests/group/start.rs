@@ -459,10 +459,7 @@ fn data_of_stock_postgresql_can_be_replicated() {
     group.execute(2, "INSERT INTO old VALUES (2)");
     group.assert_identical();
 
-    let app = format!(
-        "host=127.0.0.1 port={} user=postgres dbname=app",
-        group.servers[0].port
-    );
+    let app = crate::pgr_command::all_servers(&group, "app");
     let says = |is_sound: bool, text: &str| {
         let (succeeded, status) = pgr(&group, &["status", &app], &[]);
         assert!(succeeded == is_sound && status.contains(text), "{status}");

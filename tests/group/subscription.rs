@@ -369,7 +369,7 @@ fn who_has_left_the_group_receives_nothing() {
         }
         for ex in &left {
             assert_eq!(text(ex, WORKERS).as_deref(), Some("0"));
-            fed.group.await_value(ex, &sql, 0);
+            fed.group.await_own(ex, &sql, 0);
         }
     }
     // The last one keeps it, in its group and without one.

@@ -146,7 +146,7 @@ fn what_stays_local_is_named() {
         .notices_of("postgres", start, start)
         .expect(start)
         .join("\n");
-    let url = first.url("postgres");
+    let url = crate::pgr_command::all_servers(&group, "postgres");
     let commands: [&[&str]; 4] = [
         &["status", &url],
         &["status", "--json", &url],

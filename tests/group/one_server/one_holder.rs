@@ -4,7 +4,6 @@ use super::{TABLE, code, connect, fails, number, run, shop, text};
 use crate::libraries::{compile, restart_with};
 use crate::processes::process_of;
 use nix::sys::signal::{Signal, kill};
-use std::sync::mpsc;
 
 /// The time of day goes back by an hour in a process that calls `go_back`.
 const CLOCK: &str = r#"#include "postgres.h"
@@ -53,16 +52,12 @@ fn a_holder_ends_in_time_although_its_clock_was_set_back() {
 #[test]
 fn a_server_that_has_left_grants_no_locks_and_says_that_it_is_behind() {
     let (group, [mut first, _, mut holder]) = shop("holder-left", "", TABLE);
-    let (tell, told) = mpsc::channel();
-    let mut config: postgres::Config = group.servers[2].url("shop").parse().expect("a URL");
-    config.notice_callback(move |notice| tell.send(notice.message().to_owned()).expect("the test"));
-    let mut pooled = config.connect(postgres::NoTls).expect("a session");
+    let mut pooled = group.servers[2].connect("shop").expect("a session");
     run(&mut holder, "SELECT pg_advisory_lock(1)");
     group.execute(3, "ALTER DATABASE app STOP REPLICATION");
     run(&mut first, "SELECT pg_advisory_lock(1); UPDATE t SET v = 1");
     assert!(["57P02", "lost"].contains(&code(&holder.batch_execute("SHOW port"))));
-    assert_eq!(number(&mut pooled, "SELECT sum(v) FROM t"), 0);
-    assert!(told.try_recv().expect("a warning").contains("old data"));
+    fails(&mut pooled, "SELECT sum(v) FROM t", "57P03");
     let locks = [
         "SELECT pg_try_advisory_lock(1)",
         "SELECT pg_advisory_xact_lock_shared(1)",

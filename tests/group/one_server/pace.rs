@@ -52,7 +52,7 @@ fn a_distant_member_gives_its_lease_back_unless_a_setting_pins_it() {
     let delay = "SELECT count(*) FROM pg_stat_replication_leases
         WHERE member_id = 3 AND delay_seconds > 0.03 AND promise_seconds >= delay_seconds AND late_fraction > 0.5";
     write_until(&group, [1, 2], delay, "1");
-    let url = group.servers[1].url("app");
+    let url = crate::pgr_command::all_servers(&group, "app");
     let (is_sound, status) = pgr(&group, &["status", &url], &[]);
     assert!(is_sound && status.contains("no:late"), "{status}");
     assert!(

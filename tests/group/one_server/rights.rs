@@ -57,7 +57,8 @@ fn code_of_a_table_runs_only_as_its_owner() {
     let ports = Vec::from_iter(group.servers.iter().map(|s| s.port.to_string())).join(",");
     let auditor = format!("host=127.0.0.1,127.0.0.1,127.0.0.1 port={ports} user=auditor");
     let (is_fine, said) = pgr(&group, &["verify", &auditor], &[]);
-    assert!(is_fine && said.contains("it has expressions"), "{said}");
+    let is_partial = said.contains("it has expressions") && said.contains("as far as checked");
+    assert!(!is_fine && is_partial, "{said}");
     let calls = calls(&group);
     assert!(calls.contains(&"dev for pgr".into()), "{calls:?}");
     assert!(calls.iter().all(|who| who.starts_with("dev ")), "{calls:?}");
