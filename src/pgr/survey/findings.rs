@@ -297,8 +297,15 @@ mod tests {
     use super::super::facts::{Clock, Slot};
     use super::*;
 
+    /// A superuser can read the rules of access.
+    fn with_rules(mut facts: Facts) -> Facts {
+        let (hba, ident) = Default::default();
+        facts.configuration.rules = Some(Rules { hba, ident });
+        facts
+    }
+
     fn findings(all: [Facts; 2]) -> Findings {
-        Survey((1..).zip(all.map(Ok)).collect()).findings()
+        Survey((1..).zip(all.map(with_rules).map(Ok)).collect()).findings()
     }
 
     #[test]
@@ -442,13 +449,10 @@ mod tests {
     }
 
     #[test]
-    fn a_query_that_fails_is_a_problem_unless_the_role_lacks_the_right() {
+    fn a_query_that_fails_is_a_problem_also_if_the_role_lacks_the_right() {
         let problems = |why: &str| Survey([(1, Err(why.into()))].into()).findings().problems;
-        for why in ["42883: function f() does not exist", "XX000: no entry"] {
+        for why in ["XX000: no entry", "42501: permission denied"] {
             assert_eq!(problems(why), [format!("member 1 can't be checked: {why}")]);
-        }
-        for why in ["42501: permission denied", "FATAL: role is not there"] {
-            assert!(problems(why).is_empty(), "{why}");
         }
     }
 
@@ -490,8 +494,8 @@ mod tests {
             },
             ..Facts::default()
         };
-        let beside = |first: Facts, second| {
-            Survey([(1, Ok(first)), (2, second)].into())
+        let beside = |first: Facts, second: Result<Facts, String>| {
+            Survey([(1, Ok(with_rules(first))), (2, second.map(with_rules))].into())
                 .findings()
                 .problems
         };
@@ -503,7 +507,8 @@ mod tests {
         assert!(beside(first(), Ok(with(BackupState::Ok, Some(0.0)))).is_empty());
         assert!(beside(with(Off, None), Ok(with(Off, None))).is_empty());
         // This one may have a backup.
-        assert!(beside(first(), Err("no route".into())).is_empty());
+        let unreached = beside(first(), Err("no route".into()));
+        assert_eq!(unreached, ["member 2 can't be checked: no route"]);
         assert_eq!(
             beside(first(), Ok(with(Failing, None))),
             ["member 2 fails to take backups; the log of its pgr run has the reason"]
