@@ -11,6 +11,7 @@ mod drain;
 mod environment;
 mod health;
 mod http;
+mod inspection;
 mod interrupt;
 mod log;
 mod members;

@@ -1,11 +1,12 @@
 //! `pgr status`: the members as a table or as JSON. The exit code says whether all are sound.
 
+use super::inspection::{self, Inspection};
 use super::members::{Entry, Ways};
 use super::report::{Member, Report, cell, time_cell, yes_or_no};
 use super::survey::{Facts, Findings, Survey};
 use local_group::libpq::Connection;
 use local_group::status::{GroupState, group_state};
-use local_group::{LocalGroup, LocalGroupError, Result, Server, indexes, scope};
+use local_group::{LocalGroup, LocalGroupError, Result, Server};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -21,10 +22,13 @@ pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
     let (mut member, ways) = (entry.session, entry.ways);
     let report = Report::ask(&mut member);
     let report = report.map_err(|why| LocalGroupError::new("asking the server", why))?;
-    let (mut problems, local) = (report.problems(), not_replicated(&mut member, &report));
-    problems.extend(invalid_indexes(&mut member, &report));
-    problems.extend(invalid_on_others(&ways, &report));
+    let (mut problems, own) = (report.problems(), Inspection::of(&mut member, &report));
     let survey = Survey::take(&mut member, &report, &ways, TIMEOUT);
+    let others = inspect_others(&ways, &report, &survey);
+    problems.extend(inspection::problems(&Vec::from_iter(
+        own.iter().chain(&others),
+    )));
+    let local = own.unwrap_or_default().local;
     let mut findings = survey.findings();
     findings.problems.splice(0..0, problems);
     findings.notes.extend(report.notes());
@@ -65,32 +69,15 @@ pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!findings.problems.is_empty())))
 }
 
-/// What a member that is online keeps for itself. That counts as no problem.
-fn not_replicated(member: &mut Connection, report: &Report) -> Vec<String> {
-    if report.state != "online" {
-        return Vec::new();
-    }
-    scope::all_local(member).unwrap_or_else(|e| vec![format!("unknown: {e}")])
-}
-
-/// The indexes that are invalid on this member alone, if it is online.
-fn invalid_indexes(member: &mut Connection, report: &Report) -> Vec<String> {
-    if report.state != "online" {
-        return Vec::new();
-    }
-    let look = |database: &mut Connection| {
-        let invalid = indexes::invalid(report.member_id, database)?;
-        Ok([invalid, indexes::leftovers(report.member_id, database)?].concat())
-    };
-    scope::in_all(member, look).unwrap_or_default()
-}
-
-/// The indexes that are invalid on one of the other members alone. It finds these members
-/// as `pgr verify` does.
-fn invalid_on_others(ways: &Ways, report: &Report) -> Vec<String> {
-    let ask = |member: &mut Connection, own: &Report| Ok(invalid_indexes(member, own));
-    let answers = ways.ask_others(report, SEARCH_TIMEOUT, ask);
-    answers.into_values().flatten().flatten().collect()
+/// It finds the other members as `pgr verify` does. The survey tells of those that it has missed.
+fn inspect_others(ways: &Ways, report: &Report, survey: &Survey) -> Vec<Inspection> {
+    let ask = |member: &mut Connection, own: &Report| Ok(Inspection::of(member, own));
+    let answers = ways.ask_others(report, SEARCH_TIMEOUT, ask).into_iter();
+    let has_answered = |id| survey.0.get(&id).is_some_and(|facts| facts.is_ok());
+    let found = answers.filter_map(|(id, answer)| {
+        answer.unwrap_or_else(|why| has_answered(id).then(|| Inspection::unanswered(id, &why)))
+    });
+    found.collect()
 }
 
 fn health_fields(m: &Member) -> Value {
@@ -123,8 +110,7 @@ fn joined(objects: impl IntoIterator<Item = Value>) -> Value {
 struct Local<'a> {
     server: &'a Server,
     said: std::result::Result<(Report, GroupState), String>,
-    local: Vec<String>,
-    invalid: Vec<String>,
+    inspection: Option<Inspection>,
 }
 
 impl Local<'_> {
@@ -150,12 +136,11 @@ impl Local<'_> {
     ];
 
     fn ask<'a>(server: &'a Server, survey: &mut Survey) -> Local<'a> {
-        let (mut local, mut invalid) = (Vec::new(), Vec::new());
+        let mut inspection = None;
         let mut ask = || {
             let mut member = server.open("postgres").map_err(|e| e.to_string())?;
             let report = Report::ask(&mut member)?;
-            local = not_replicated(&mut member, &report);
-            invalid = invalid_indexes(&mut member, &report);
+            inspection = Inspection::of(&mut member, &report);
             (survey.0).insert(report.member_id, Facts::ask(&mut member, &report));
             Ok((report, group_state(server).map_err(|e| e.cause)?))
         };
@@ -166,8 +151,7 @@ impl Local<'_> {
         Local {
             server,
             said,
-            local,
-            invalid,
+            inspection,
         }
     }
 
@@ -218,6 +202,8 @@ impl Local<'_> {
             "state": state,
         })];
         if let Ok((report, g)) = &self.said {
+            let nothing = Inspection::default();
+            let inspection = self.inspection.as_ref().unwrap_or(&nothing);
             objects.push(json!({
                 "group": g.group,
                 "database": g.database,
@@ -232,8 +218,8 @@ impl Local<'_> {
                 "certification_failures": g.certification_failures,
                 "local_victims": g.local_victims,
                 "helper_errors": g.helper_errors,
-                "not_replicated": self.local,
-                "invalid_indexes": self.invalid,
+                "not_replicated": inspection.local,
+                "invalid_indexes": inspection.invalid,
                 "failure": g.failure,
                 "round_trip_seconds": Self::round_trip(report),
             }));
@@ -254,8 +240,9 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
             .map(|server| Local::ask(server, &mut survey)),
     );
     let (mut problems, mut unreached) = (BTreeSet::new(), Vec::new());
+    let inspections = Vec::from_iter(members.iter().flat_map(|member| &member.inspection));
+    problems.extend(inspection::problems(&inspections));
     for member in &members {
-        problems.extend(member.invalid.iter().cloned());
         match &member.said {
             Ok((report, _)) => problems.extend(report.problems()),
             Err(_) => unreached.push(member.server.number.to_string()),
@@ -279,7 +266,7 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
         table.extend(members.iter().map(Local::cells));
         print_table(&table);
         print_survey(&survey, &findings);
-        let local = BTreeSet::from_iter(members.iter().flat_map(|member| &member.local));
+        let local = BTreeSet::from_iter(inspections.iter().flat_map(|one| &one.local));
         local
             .iter()
             .for_each(|what| println!("not replicated: {what}"));

@@ -1,5 +1,6 @@
 //! Members compare their rows, and one that differs takes no part any more.
 
+use crate::pgr_command::{all_servers, pgr};
 use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use local_group::status;
@@ -85,23 +86,22 @@ fn all_tables_are_compared_while_they_are_written() {
     assert!(!all.contains("have different rows"), "{all}");
 }
 
-/// Changes a bit of a row in the file of a table on member 3, behind the server's back.
+/// Changes a bit of a row in the file of a table on the last member, behind the server's back.
 fn plant_bit_flip(group: &TestGroup) {
-    let third = group.member(3).expect("member");
+    let last = group.servers.last().expect("member");
     let file = "SELECT pg_relation_filepath('t')";
-    let file: String = local_group::group::query_one(third, "app", file).expect("path");
-    third.stop(StopMode::Fast).expect("stop");
-    let data = third.data.display().to_string();
-    third
-        .run("planting", "pg_checksums", &["--disable", "-D", &data])
+    let file: String = local_group::group::query_one(last, "app", file).expect("path");
+    last.stop(StopMode::Fast).expect("stop");
+    let data = last.data.display().to_string();
+    last.run("planting", "pg_checksums", &["--disable", "-D", &data])
         .expect("pg_checksums");
-    let path = third.data.join(file);
+    let path = last.data.join(file);
     let mut bytes = std::fs::read(&path).expect("a table's file");
     let planted = b"planted 500";
     let at = bytes.windows(planted.len()).position(|w| w == planted);
     bytes[at.expect("the row")] ^= 1;
     std::fs::write(&path, bytes).expect("write");
-    third.start(TIMEOUT).expect("start");
+    last.start(TIMEOUT).expect("start");
 }
 
 #[test]
@@ -134,6 +134,25 @@ fn a_member_with_other_rows_leaves_until_it_has_a_new_copy() {
         let server = group.member(number).expect("member");
         assert!(!log(server).contains(failure));
     }
+}
+
+#[test]
+fn status_reports_a_difference_that_no_majority_can_settle() {
+    let mut options = options(2);
+    options.configuration += "replication_check_interval = 1s\n";
+    let group = group_with("checks-of-two", options, TABLES);
+    let status = || pgr(&group, &["status", &all_servers(&group, "app")], &[]);
+    let (is_sound, text) = status();
+    assert!(is_sound, "{text}");
+    plant_bit_flip(&group);
+    let problem = "different rows in table public.t of database app";
+    let found = wait_for(TIMEOUT, || {
+        Some(status()).filter(|said| said.1.contains(problem))
+    });
+    assert!(!found.expect("it is found").0);
+
+    group.execute(1, "TRUNCATE t");
+    wait_for(TIMEOUT, || status().0.then_some(())).expect("the next comparison ends that");
 }
 
 #[test]

@@ -137,3 +137,27 @@ fn indexes_on_bpchar_from_before_its_deduplication_ended_are_told_from_damage() 
     let report = verify(&group, TIMEOUT).expect("verify");
     assert_eq!([report.unchecked, report.differences].concat(), [""; 0]);
 }
+
+#[test]
+fn verify_begins_anew_if_a_label_is_renamed_meanwhile() {
+    let init = "CREATE TYPE mood AS ENUM ('m0');
+        CREATE TABLE t AS SELECT id, 'm0'::mood m FROM generate_series(1, 50000) id";
+    let group = group("verify-renamed", 2, init);
+    let mut renamer = group.watcher(1);
+    for round in 0..3 {
+        let reads = "SELECT FROM pg_stat_activity WHERE query LIKE 'COPY %ONLY %public%'";
+        let rename = format!(
+            "ALTER TYPE mood RENAME VALUE 'm{round}' TO 'm{}'",
+            round + 1
+        );
+        std::thread::scope(|scope| {
+            let report = scope.spawn(|| verify(&group, TIMEOUT));
+            let mut is_due =
+                || report.is_finished() || renamer.execute(reads, &[]).expect(reads) > 0;
+            while !is_due() {}
+            renamer.batch_execute(&rename).expect("a new label");
+            let report = report.join().expect("no panic").expect("a report");
+            assert_eq!(report.differences, [""; 0]);
+        });
+    }
+}

@@ -5,7 +5,10 @@ use super::libpq::{Connection, Result};
 /// Earlier releases, and databases that are not replicated, lack `pg_stat_replication_databases`.
 const DATABASES: &str =
     "SELECT datname, datallowconn, datname = current_database(), datname = g.database OR EXISTS (
-        SELECT FROM pg_shdepend m WHERE (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g'))
+        SELECT FROM pg_shdepend m WHERE (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g')),
+        EXISTS (SELECT FROM pg_db_role_setting WHERE (setdatabase, setrole) = (d.oid, 0) AND 'pgr.local=on' = ANY (setconfig))
+        OR EXISTS (SELECT FROM pg_settings, string_to_table(setting, ',') listed
+            WHERE name = 'replication_local_databases' AND btrim(btrim(listed), '\"') = datname)
     FROM pg_database d, pg_stat_get_replication_group() g ORDER BY 1";
 
 /// The unlogged relations with their cure, less the sequences that follow their tables.
@@ -33,6 +36,8 @@ pub struct Database {
     pub is_current: bool,
     /// Whether it belongs to the group.
     pub is_replicated: bool,
+    /// Whether an administrator has said that it is meant to be local.
+    pub is_declared_local: bool,
 }
 
 impl Database {
@@ -40,6 +45,24 @@ impl Database {
     #[must_use]
     pub fn is_local(&self) -> bool {
         !self.is_replicated && (self.takes_connections || self.name != "template0")
+    }
+
+    /// Runs `work` in it, unless it is local or takes no connections. The outer error is that of
+    /// the login.
+    pub fn enter(
+        &self,
+        member: &mut Connection,
+        work: impl FnOnce(&mut Connection) -> Result<()>,
+    ) -> Result<Result<()>> {
+        Ok(match self {
+            _ if self.is_local() => Ok(()),
+            _ if self.is_current => work(member),
+            _ if self.takes_connections => {
+                let way = member.same_server().with("dbname", &self.name);
+                work(&mut Connection::open_at_once(&way)?)
+            }
+            _ => Ok(()),
+        })
     }
 }
 
@@ -51,6 +74,7 @@ pub fn databases(member: &mut Connection) -> Result<Vec<Database>> {
         takes_connections: row.is_true(1),
         is_current: row.is_true(2),
         is_replicated: row.is_true(3),
+        is_declared_local: row.is_true(4),
     });
     Ok(all.collect())
 }
@@ -62,14 +86,6 @@ pub fn local_tables(database: &mut Connection) -> Result<Vec<String>> {
         .iter()
         .map(|row| row.text(0).to_owned())
         .collect())
-}
-
-/// Describes the databases and tables that a member does not replicate.
-pub fn all_local(member: &mut Connection) -> Result<Vec<String>> {
-    let all = databases(member)?;
-    let local = all.iter().filter(|database| database.is_local());
-    let local = local.map(|database| format!("database {}", super::group::quote(&database.name)));
-    Ok(local.chain(in_all(member, local_tables)?).collect())
 }
 
 /// What `look` finds in the databases that [`visit`] enters.
@@ -92,16 +108,8 @@ pub fn visit(
 ) -> Result<()> {
     let all = databases(member)?;
     let enters = all.len() <= ENTERED_MAX;
-    for database in all.into_iter().filter(|database| !database.is_local()) {
-        if database.is_current {
-            work(member)?;
-        } else if enters
-            && database.takes_connections
-            && let Ok(mut other) =
-                Connection::open_at_once(&member.same_server().with("dbname", database.name))
-        {
-            work(&mut other)?;
-        }
+    for database in all.iter().filter(|database| enters || database.is_current) {
+        database.enter(member, &mut work).unwrap_or(Ok(()))?;
     }
     Ok(())
 }

@@ -170,8 +170,17 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
             if differences.is_empty() || late {
                 let (indexes, found) = indexes::compare(&numbers, &mut clients)?;
                 differences.extend(found);
+                let before = types(&numbers, &mut clients)?;
                 let mut report = compare(&numbers, &mut clients, *first)?;
                 end_snapshots(&numbers, &mut clients)?;
+                let differs = !(report.differences.is_empty() && differences.is_empty());
+                if differs && types(&numbers, &mut clients)? != before {
+                    if late {
+                        let why = "types are altered meanwhile, so equal rows can look different";
+                        return Err(LocalGroupError::new("comparing", why));
+                    }
+                    continue;
+                }
                 report.local = scope::local_tables(&mut clients[0])
                     .map_err(|e| LocalGroupError::of(numbers[0], "listing tables", e))?;
                 report.sequences = sequences;
@@ -326,6 +335,20 @@ fn snapshot(client: &mut Connection) -> libpq::Result<Option<i64>> {
     // This statement takes the snapshot.
     let after = client.query_one(gid)?;
     Ok(before.filter(|_| before == after.number(0) && before == after.number(1)))
+}
+
+/// The versions of the labels and attributes of types, on each member. Values are printed by the
+/// newest ones, whatever the snapshot is, and ALTER TYPE locks no table.
+fn types(members: &[usize], clients: &mut [Connection]) -> Result<Vec<String>> {
+    let sql = "SELECT md5(string_agg(version, ' ' ORDER BY version)) FROM (
+        SELECT format('%s %s', oid, xmin) FROM pg_enum UNION ALL
+        SELECT format('%s %s %s', attrelid, attnum, a.xmin) FROM pg_attribute a
+        JOIN pg_class c ON c.oid = attrelid WHERE relkind = 'c') t(version)";
+    let ask = |(client, member): (&mut Connection, &usize)| match client.query_one(sql) {
+        Ok(row) => Ok(row.text(0).to_owned()),
+        Err(e) => Err(LocalGroupError::of(*member, "listing types", e)),
+    };
+    clients.iter_mut().zip(members).map(ask).collect()
 }
 
 fn end_snapshots(members: &[usize], snapshots: &mut [Connection]) -> Result<()> {
