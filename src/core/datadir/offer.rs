@@ -115,7 +115,8 @@ fn records(rules: &[u8]) -> Vec<Vec<u8>> {
     records
 }
 
-/// As with the group's rules, a server keeps its way in through the Unix socket.
+/// A server keeps its own rules for the Unix socket only if the provider has none, because `pgr run`
+/// needs that way in.
 fn merged_rules(own: &[u8], offered: &[u8]) -> Vec<u8> {
     let is_local = |record: &Vec<u8>| {
         let kind = record
@@ -124,9 +125,9 @@ fn merged_rules(own: &[u8], offered: &[u8]) -> Vec<u8> {
             .next();
         matches!(kind, Some(b"local" | b"\"local\""))
     };
-    let local = records(own).into_iter().filter(is_local);
-    let others = records(offered).into_iter().filter(|r| !is_local(r));
-    local.chain(others).flatten().collect()
+    let (mut local, offered) = (records(own), records(offered));
+    local.retain(|record| is_local(record) && !offered.iter().any(is_local));
+    [local, offered].concat().concat()
 }
 
 fn merged_maps(own: &[u8], offered: &[u8]) -> Vec<u8> {
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_keeps_its_socket_and_its_size_and_takes_the_rest() {
+    fn a_newcomer_keeps_its_size_and_takes_the_rest() {
         let mut offer = Offer {
             hba: Some(b"local all \\\r\n all trust\r\nhost all intern all reject".into()),
             ident: b"pgr root all\nstaff alice app\n".into(),
@@ -184,11 +185,14 @@ mod tests {
         ];
         let wanted = [
             "work_mem = '1GB'\nshared_buffers = 1MB\nTimeZone = 'Asia/Tokyo'\napp.owner = 'it''s'\n",
-            "local all all peer\nhost all intern all reject\n",
+            "local all \\\r\n all trust\r\nhost all intern all reject\n",
             "pgr root all\nstaff alice app\n",
         ];
         assert_eq!(installed(&offer, own).unwrap(), wanted);
         assert_eq!(installed(&offer, wanted).unwrap(), wanted);
+        offer.hba = Some(b"host all intern all reject".into());
+        let with_socket = "local all all peer\nhost all intern all reject\n";
+        assert_eq!(installed(&offer, own).unwrap()[1], with_socket);
     }
 
     #[test]
