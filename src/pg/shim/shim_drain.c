@@ -16,13 +16,14 @@ extern bool pgr_turns_away(void);
 extern bool pgr_ends_session(const char *application);
 
 /*
- * Drivers ask by SHOW outside of a transaction block.  That has no snapshot, so
- * queries get the true value.  So do reports, which are made in no transaction.
+ * Drivers ask by SHOW, and Npgsql does so in the implicit block of a batch.  That
+ * has no snapshot, so queries get the true value.  So do reports, which are made
+ * in no transaction.
  */
 static const char *
 show(bool is_read_only)
 {
-	bool		is_probe = IsTransactionState() && !IsTransactionBlock() && !ActiveSnapshotSet();
+	bool		is_probe = IsTransactionState() && !ActiveSnapshotSet();
 
 	return is_read_only || (is_probe && pgr_turns_away()) ? "on" : "off";
 }
@@ -37,7 +38,7 @@ pgr_is_unreported(const char *name)
 const char *
 pgr_show_read_only(void)
 {
-	return show(XactReadOnly);
+	return IsTransactionBlock() && !XactReadOnly ? "off" : show(XactReadOnly);
 }
 
 const char *

@@ -58,6 +58,11 @@ fn new_clients_pass_a_drained_member_by_and_it_refuses_none() {
     assert_eq!(chosen(&group), ["2"; 2]);
     let mut late = group.client(1);
     assert_eq!([shown(&mut early), shown(&mut late)], ["off", "on"]);
+    // Npgsql asks in this way.
+    let batch = "SELECT pg_is_in_recovery(); SHOW default_transaction_read_only";
+    let answers = late.simple_query(batch).expect(batch);
+    let says_on = |m: &_| matches!(m, SimpleQueryMessage::Row(row) if row.get(0) == Some("on"));
+    assert!(answers.iter().any(says_on));
     // A pooler would tell its clients that for good.
     let reported = |member| {
         let mut parameters = crate::wire::Session::connect(&group, member).parameters;
