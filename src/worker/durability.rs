@@ -13,8 +13,8 @@ pub(super) fn check() -> Result<()> {
         0 => Ok(()),
         witness => Err(
             PgError::new("53100", "no second member has room for this transaction")
-                .detail(format!("Only one server with data is present, and the disk of witness {witness} is full."))
-                .hint("Start the other server, free space on the witness, or remove the other server from the group."),
+                .detail(format!("Only one server with data is present, and the disk of member {witness}, which keeps the log for the other one, is full."))
+                .hint("Start the other server, free space on that member, or remove the other server from the group."),
         ),
     }
 }

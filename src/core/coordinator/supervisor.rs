@@ -444,8 +444,10 @@ impl Supervisor {
     fn watch_log(&mut self, at: &Situation, reports: &Reports, duties: &mut Vec<Duty>) {
         let Some(space) = at.space else { return };
         let members = &at.stats.members;
+        let has_failed = |m: &MemberStats| m.info.id == self.me && m.role != Role::Applies;
+        let lacks_data = self.role == MemberRole::Witness || members.iter().any(has_failed);
         let keep = Retention {
-            irreplaceable: held_twice(members).filter(|_| self.role == MemberRole::Witness),
+            irreplaceable: held_twice(members).filter(|_| lacks_data),
             ..space.retention(at.log_size.kept, self.monitor.copy(at.now))
         };
         let is_there = |m: &&MemberStats| m.role == Role::Applies && (at.connected)(m.info.id);
