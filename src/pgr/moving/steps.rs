@@ -16,9 +16,10 @@ const OWN_OBJECTS: &str = "DROP SCHEMA IF EXISTS pgr_move CASCADE; CREATE SCHEMA
     CREATE TABLE pgr_move.state (mark uuid PRIMARY KEY, connection_limit int4 NOT NULL);
     DROP PUBLICATION IF EXISTS pgr_move; CREATE PUBLICATION pgr_move FOR ALL TABLES";
 const MARK: &str = "SELECT mark FROM pgr_move.state";
-/// Whether the move has begun with `--run-as-owner`, which also holds for the way back.
-const RUNS_AS_OWNER: &str = "EXISTS (SELECT FROM pg_namespace
-    WHERE nspname = 'pgr_move' AND obj_description(oid, 'pg_namespace') = 'run_as_owner')";
+/// Whether the move has begun with `--run-as-owner`, which also holds for the way back. Other roles
+/// can make such a schema, too.
+const RUNS_AS_OWNER: &str = "EXISTS (SELECT FROM pg_namespace n JOIN pg_roles r ON r.oid = nspowner
+    WHERE nspname = 'pgr_move' AND rolsuper AND obj_description(n.oid, 'pg_namespace') = 'run_as_owner')";
 /// The database's own value would be lost when it is opened.
 const IS_READ_ONLY: &str = "EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase,
     unnest(setconfig) s WHERE (datname, setrole) = (current_database(), 0) AND s = 'default_transaction_read_only=on')";
