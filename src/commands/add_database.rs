@@ -48,7 +48,7 @@ pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
         .iter()
         .try_for_each(|oid| visit::run(Background::DatabaseChecker, *oid).map(drop))?;
     if is_new {
-        start_stop::start_group(backend::database(), &group)?;
+        start_stop::start_group(backend::database(), &group, start_stop::Others::Follow)?;
     }
     for oid in wanted {
         // A visitor waits for all transactions of its database.

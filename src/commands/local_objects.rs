@@ -4,7 +4,7 @@ use super::start_stop::suitable;
 use super::visit;
 use crate::pg::background::Background;
 use crate::pg::databases::{self as pg, TEMPLATE0};
-use crate::pg::guard::Result;
+use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, elog, guc, query, sys};
 use crate::process::databases;
 
@@ -22,10 +22,26 @@ const LOG_SEQUENCES: &str =
     "SELECT string_agg(format('ALTER SEQUENCE %s SET LOGGED', oid::regclass), ';')
     FROM pg_class WHERE relpersistence = 'u' AND relkind = 'S'";
 
+/// Subscribers may lack such a table, and without a key it would take no UPDATE any more.
+const WOULD_BE_PUBLISHED: &str = "SELECT string_agg(oid::regclass::text, ', ') FROM pg_class
+    WHERE relpersistence = 'u' AND relkind = 'r' AND (EXISTS (SELECT FROM pg_publication WHERE puballtables)
+        OR relnamespace IN (SELECT pnnspid FROM pg_publication_namespace))";
+
+/// A database whose limit is -2 is half dropped.
+const DECLARE_OTHERS: &str =
+    "SELECT string_agg(format('ALTER DATABASE %I SET pgr.local = on', datname), ';')
+    FROM pg_database WHERE datname NOT IN (current_database(), 'template0') AND datconnlimit <> -2";
+
 /// Makes the unlogged relations of this process's database logged, unless they are to be local.
 /// The database is not replicated yet.
 pub(super) fn make_logged() -> Result<()> {
     if guc::shares_unlogged() != Some(false) {
+        if let Some(tables) = query::first(WOULD_BE_PUBLISHED)? {
+            let message = format!("unlogged tables would become part of a publication: {tables}");
+            return Err(PgError::new("55000", message)
+                .detail("Replication makes them logged, and a publication has all logged tables of their schema.")
+                .hint("If they may be published, run ALTER TABLE ... SET LOGGED. Otherwise set \"replication_unlogged_tables\" to \"local\" for this database."));
+        }
         for next in [LOG_TABLES, LOG_SEQUENCES] {
             while let Some(statements) = query::first_bytes(next.as_bytes(), None)? {
                 query::system(&statements)?;
@@ -33,6 +49,13 @@ pub(super) fn make_logged() -> Result<()> {
         }
     }
     suitable::check_logged()
+}
+
+/// Notes of all other databases that they are meant to be local, so that `pgr status` does not
+/// ask for them. The server has no group yet.
+pub(super) fn declare_others() -> Result<()> {
+    let statements = query::first_bytes(DECLARE_OTHERS.as_bytes(), None)?;
+    statements.map_or(Ok(()), |statements| query::system(&statements))
 }
 
 /// Lists the unlogged tables of this process's database. Empty if there are none.

@@ -1,7 +1,7 @@
 //! START, STOP and ABANDON REPLICATION, ALLOW WRITES, and the checks that all commands share.
 
 use crate::member::helpers::system_views;
-use crate::member::{admission, coordinator, site, subscription};
+use crate::member::{admission, backup, coordinator, site, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::{self, Tuple};
@@ -10,12 +10,15 @@ use crate::process::starting::{self, StartStage, Starting};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, left};
 use pgr_core::datadir::database_list::List;
+use pgr_core::datadir::group_file::DIR;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId};
 use pgr_core::limits::GROUP_NAME_BYTES_MAX;
 use pgr_core::mode::Release;
+use pgr_core::runtime::rejoin;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::ffi::{CStr, c_int};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 pub(super) mod suitable;
@@ -35,7 +38,7 @@ pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> 
     if databases::has_group() && !databases::is_replicated(database) && is_own_group(&group) {
         return Ok(false);
     }
-    start_group(database, &group).map(|()| true)
+    start_group(database, &group, Others::StayLocal).map(|()| true)
 }
 
 /// Whether this server's group has this name.
@@ -64,8 +67,15 @@ pub(super) fn check_start(group: &CStr, gcs: Option<&CStr>) -> Result<String> {
     Ok(group)
 }
 
+/// What becomes of the server's other databases when a group begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Others {
+    StayLocal,
+    Follow,
+}
+
 /// Forms a group with the database of the session.
-pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
+pub(super) fn start_group(database: u32, group: &str, others: Others) -> Result<()> {
     // These checks are repeated below. Here they only give an early answer.
     suitable::check()?;
     suitable::check_prepared()?;
@@ -82,6 +92,9 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     }
     databases::unmark_all()?;
     super::local_objects::make_logged()?;
+    if others == Others::StayLocal {
+        super::local_objects::declare_others()?;
+    }
     system_views::create_all()?;
     let mut id = 0;
     // SAFETY: a place for eight bytes.
@@ -262,6 +275,11 @@ pub fn abandon(name: &CStr, top_level: bool) -> Result<()> {
 /// coordinator.
 fn leave_unconfigured() -> Result<()> {
     let _guard = MembershipGuard::take()?;
+    let others = rejoin::known(&Path::new(shmem::DATA_DIR).join(DIR));
+    let was_alone = others.is_some_and(|others| others.is_empty());
+    if !was_alone || backup::check_snapshot().is_err() {
+        give_up_subscriptions()?;
+    }
     left::leave(None).map_err(|e| {
         PgError::new(
             "58030",
@@ -309,6 +327,14 @@ enum Leaving {
     NoMajority,
 }
 
+/// This must be on disk before another member runs the subscriptions, because this server may crash
+/// after it has left.
+fn give_up_subscriptions() -> Result<()> {
+    (databases::all().into_iter()).try_for_each(subscription::give_up)?;
+    next_transaction()?;
+    flush_all_wal()
+}
+
 fn leave(request: ToCoordinator, what: &str) -> Result<Leaving> {
     let guard = MembershipGuard::take()?;
     let others = !is_alone();
@@ -316,13 +342,7 @@ fn leave(request: ToCoordinator, what: &str) -> Result<Leaving> {
         .leaves_others
         .store(others.into(), Ordering::SeqCst);
     if others {
-        // This must be on disk before another member runs the subscriptions, because this server
-        // may crash after it has left.
-        databases::all()
-            .into_iter()
-            .try_for_each(subscription::give_up)?;
-        next_transaction()?;
-        flush_all_wal()?;
+        give_up_subscriptions()?;
     }
     let needs_majority = matches!(request, ToCoordinator::StopGroup);
     let is_done = guard.request_unless(request, what, || needs_majority && lacks_majority())?;

@@ -1,6 +1,7 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
 use super::{errors, recovery, xids};
+use crate::member::restored;
 use crate::member::resync::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
@@ -8,7 +9,7 @@ use crate::process::wait::{Topic, Wait};
 use crate::process::{databases, disks, drain, left, membership};
 use crate::utility::classify;
 use pgr_core::datadir::diverged;
-use pgr_core::datadir::resync_files::{self, Adoption};
+use pgr_core::datadir::resync_files::{self, Adoption, locations};
 use pgr_core::datadir::small_bounds;
 use pgr_core::group_state::{GroupState, HAS_FAILED, MemberRole};
 use pgr_core::ids::FIRST_NORMAL_OID;
@@ -50,7 +51,10 @@ pub fn adopt_copy() -> Result<()> {
             }
         }
     }
-    Ok(())
+    locations::move_spares_out(Path::new(shmem::DATA_DIR)).map_err(|e| {
+        let message = format!("could not move a tablespace out of the data directory: {e}");
+        PgError::new("58030", message)
+    })
 }
 
 fn shrink_bounds() -> std::io::Result<()> {
@@ -90,18 +94,22 @@ pub fn postmaster_start() -> Result<()> {
 
 /// Lets this process into its database, or returns the reason why it can't enter.
 pub fn gate() -> Result<()> {
+    // SAFETY: variables and state of this process.
+    let (mine, client) = unsafe { (sys::MyDatabaseId, sys::pgr_shim_is_client()) };
+    if client && !decoding::is_in_recovery() {
+        restored::disable_subscriptions()?;
+    }
     if shmem::try_shared().is_none() {
         return Ok(());
     }
-    // SAFETY: variables and state of this process.
-    let (mine, client) = unsafe { (sys::MyDatabaseId, sys::pgr_shim_is_client()) };
     if client {
         recovery::warn_of_unbuilt_indexes()?;
     }
     if !client || decoding::is_in_recovery() {
         return Ok(());
     }
-    membership::set_monitor(crate::pg::databases::is_monitor()?);
+    let is_monitor = crate::pg::databases::is_monitor()?;
+    membership::set_monitor(is_monitor);
     if left::has(mine) && !membership::may_see_old_data() {
         return Err(left::closed());
     }
@@ -115,10 +123,7 @@ pub fn gate() -> Result<()> {
         // SAFETY: a variable that the postmaster has set.
         let is_upgrade = unsafe { sys::IsBinaryUpgrade };
         let name = crate::pg::databases::name(mine)?.unwrap_or_default();
-        if is_upgrade
-            || !databases::is_for_repairs(name.to_bytes())
-            || !crate::pg::databases::is_monitor()?
-        {
+        if is_upgrade || !databases::is_for_repairs(name.to_bytes()) || !is_monitor {
             return Err(closed);
         }
         if has_tables()? {
@@ -130,12 +135,7 @@ pub fn gate() -> Result<()> {
     drain::enter();
     if let Some(why) = obstacle_to_writes() {
         if shmem::lock_state().mode().refuses_stale_reads() && !membership::may_see_old_data() {
-            let message = "this member can't tell whether a role may still log in";
-            return Err(PgError::new("57P03", message)
-                .detail(format!(
-                    "It admits only superusers and members of pg_monitor, because {why}."
-                ))
-                .hint("Connect to another member of the group."));
+            return Err(unknown_rights(&why));
         }
         backend::set_default_read_only(true)?;
         set_read_only(true);
@@ -145,6 +145,33 @@ pub fn gate() -> Result<()> {
         );
     }
     Ok(())
+}
+
+fn unknown_rights(why: &str) -> PgError {
+    PgError::new(
+        "57P03",
+        "this member can't tell whether a role may still log in",
+    )
+    .detail(format!(
+        "It admits only superusers and members of pg_monitor, because {why}."
+    ))
+    .hint("Connect to another member of the group.")
+}
+
+/// Like [`gate`], for a connection of physical replication. That has no database, but gets all data.
+pub fn sender_gate() -> Result<()> {
+    if shmem::try_shared().is_none() || decoding::is_in_recovery() {
+        return Ok(());
+    }
+    membership::set_monitor(crate::pg::databases::is_monitor()?);
+    let why = match (databases::has_group(), left::database()) {
+        _ if membership::may_see_old_data() => return Ok(()),
+        (false, 0) => return Ok(()),
+        (false, _) => "it has left its replication group",
+        (true, _) if shmem::group().is_online() && obstacle_to_writes().is_none() => return Ok(()),
+        (true, _) => "it is not online in its replication group",
+    };
+    Err(unknown_rights(why))
 }
 
 /// Waits until the database is open, unless it never will be. Many workers are started only once.

@@ -49,7 +49,7 @@ unsafe extern "C" fn pgr_start_server_replication(arguments: *const sys::List) {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_opens_large_object() {
-    boundary(classify::stale_reads::check_large_object);
+    boundary(classify::stale_reads::check_outside_executor);
 }
 
 #[unsafe(no_mangle)]

@@ -5,8 +5,9 @@
 //! can't say why. `emit_log_hook` gets the errors that end a statement, if the server logs errors
 //! (`log_min_messages`). If it misses one, only fairness and an explanation suffer.
 
+use crate::member::subscription;
 use crate::pg::guard::{boundary_nofail, pack_sqlstate};
-use crate::pg::sys;
+use crate::pg::{sys, text};
 use crate::process::membership;
 use crate::worker::fairness;
 
@@ -30,6 +31,11 @@ unsafe extern "C" fn emitted(error: *mut sys::ErrorData) {
     // PostgreSQL frees the texts of warnings one by one, but those of errors with their memory
     // context.
     let is_error = error.elevel == sys::ERROR as i32;
+    // SAFETY: null, or a C string.
+    let message = unsafe { text::optional(error.message) };
+    if let Some(message) = message.filter(|_| is_error) {
+        boundary_nofail(|| subscription::note_error(message));
+    }
     if error.sqlerrcode == READ_ONLY_TRANSACTION
         && is_read_only
         && is_error

@@ -5,9 +5,12 @@ use crate::pg::guard::{PgError, Result, boundary, boundary_nofail};
 use crate::pg::rebuild::{self, Unfinished};
 use crate::pg::{backend, commit_gid, elog, guc, relation, shmem, sys};
 use crate::process::{databases, membership};
+use pgr_core::datadir::resync_files::locations::is_of_another;
 use pgr_core::ids::Gid;
 use std::cell::Cell;
-use std::ffi::CString;
+use std::ffi::{CStr, CString, OsStr, c_char};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
 thread_local! {
@@ -47,6 +50,26 @@ extern "C" fn pgr_reaches_target(
         APPLIED.set(Gid(record.gid));
         last_wanted(target) == Some(APPLIED.get())
     })
+}
+
+/// PostgreSQL's redo would write into the files of the backup's member, if that runs here.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_check_redo_location(location: *const c_char) {
+    // SAFETY: the shim passes a C string.
+    let location = Path::new(OsStr::from_bytes(
+        unsafe { CStr::from_ptr(location) }.to_bytes(),
+    ));
+    boundary(|| {
+        let (data_dir, place) = (Path::new(shmem::DATA_DIR), location.display());
+        let unreadable = |e| PgError::new("58030", format!("could not read \"{place}\": {e}"));
+        if databases::has_group() && is_of_another(data_dir, location).map_err(unreadable)? {
+            let message =
+                format!("directory \"{place}\" is in use as a tablespace of another server");
+            return Err(PgError::new("55006", message)
+                .hint("Recover on another machine. If that server is gone, put an empty directory in its place."));
+        }
+        Ok(())
+    });
 }
 
 fn last_wanted(target: &sys::PgrRecoveryTarget) -> Option<Gid> {

@@ -48,5 +48,6 @@ fn replace(state: Option<State>, last: &mut i64, called: &mut bool) {
 unsafe extern "C" fn pgr_do_show_sequence(rel: sys::Relation, last: &mut i64, called: &mut bool) {
     // SAFETY: the sequence is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
+    boundary(crate::utility::classify::stale_reads::check_outside_executor);
     replace(boundary(|| sequence::shown(rel)), last, called);
 }

@@ -84,6 +84,11 @@ extern "C" fn pgr_do_await_template_copies(database: sys::Oid) {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_sender_gate() {
+    boundary(bgworker::sender_gate);
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_backend_gate() {
     boundary(|| {
         if shmem::try_shared().is_some() {

@@ -10,6 +10,11 @@ extern "C" fn pgr_runs_subscriptions(database: u32) -> bool {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_wakes_subscriptions() {
+    boundary(crate::member::restored::check_not_held);
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_subscription_begins(start: u64) {
     boundary(|| consistency::before_subscription(start));
 }

@@ -6,7 +6,7 @@ use crate::commands::exports;
 use crate::member::collations;
 use crate::member::resync::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
-use crate::pg::{guess, snapshots, sys, transaction};
+use crate::pg::{guess, snapshots, sys, transaction, withheld};
 use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
 use crate::worker::large;
@@ -34,6 +34,9 @@ pub fn watch_exit() -> Result<()> {
 
 /// Transaction callback; xact.h has the events.
 extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
+    if event == sys::XACT_EVENT_PRE_COMMIT {
+        boundary(withheld::end);
+    }
     if !membership::enabled()
         && matches!(
             event,
@@ -51,6 +54,7 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
     if ends.contains(&event) {
         boundary_nofail(|| {
             if event == sys::XACT_EVENT_ABORT {
+                withheld::forget();
                 worker::two_phase::hand_over();
             }
             if event == sys::XACT_EVENT_COMMIT {
@@ -96,6 +100,7 @@ extern "C" fn on_subxact(
             locks::subtransaction_committed(ended, parent);
         }
         sys::SUBXACT_EVENT_ABORT_SUB => {
+            withheld::forget();
             ending::subtransaction_aborted(ended);
             victim::subtransaction_aborted();
             worker::ahead::subtransaction_aborted(ended);

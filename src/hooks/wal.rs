@@ -1,5 +1,6 @@
 //! Keeps the group's state and the last GID over checkpoints and crashes.
 
+use crate::member::restored;
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::{decoding, elog, guc, shmem, sys, xact_log};
 use crate::process::{self, lost_xids, membership};
@@ -105,6 +106,7 @@ fn archive_recovery_ends() -> Result<()> {
     });
     let marked = group_file::replace(Path::new(shmem::DATA_DIR), RESTORED, b"");
     marked
+        .and_then(|()| restored::hold_subscriptions())
         .and_then(|()| process::left::leave(left.as_ref()))
         .map_err(|e| {
             PgError::new(

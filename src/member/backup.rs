@@ -119,7 +119,16 @@ fn remove(file: &Path) -> io::Result<()> {
 
 /// Fails for a copy that nobody has asked to join.
 pub fn check_signal() -> std::result::Result<(), String> {
-    match join_signal::is_missing(Path::new(shmem::DATA_DIR)) {
+    refuse_if(join_signal::is_missing(Path::new(shmem::DATA_DIR)))
+}
+
+/// Called before a server joins or moves. Fails if it is a snapshot that nobody has asked to.
+pub fn check_snapshot() -> std::result::Result<(), String> {
+    refuse_if(join_signal::is_unasked_snapshot(Path::new(shmem::DATA_DIR)))
+}
+
+fn refuse_if(is_unasked: io::Result<bool>) -> std::result::Result<(), String> {
+    match is_unasked {
         Ok(false) => Ok(()),
         Ok(true) => Err(format!(
             "this is a copy of a member, which joins the group only if its data directory has the file \"{}\"",

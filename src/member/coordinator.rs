@@ -419,6 +419,7 @@ fn begin_and_run(
         .map_err(|e| e.to_string())?
         .filter(|i| i.member.0 != 0);
     if identity.is_none() {
+        backup::check_snapshot()?;
         announce(GroupState::Joining);
         let Some(()) = join_group(&site, group, recovered)? else {
             return Ok(LoopExit::Stopped);
@@ -434,7 +435,6 @@ fn begin_and_run(
         ));
     }
     let data_dir = Path::new(shmem::DATA_DIR);
-    join_signal::settle(data_dir).map_err(|e| e.to_string())?;
     if ending() {
         // Helpers may still run, whose marks must not count as crashes.
         return Ok(LoopExit::Stopped);
@@ -460,6 +460,7 @@ fn begin_and_run(
         identity,
         no_uring,
     } = started.map_err(|e| e.to_string())?;
+    join_signal::settle(data_dir).map_err(|e| e.to_string())?;
     parts.core.adopt(passed);
     if let Some(why) = no_uring {
         elog::log(

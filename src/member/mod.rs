@@ -22,6 +22,7 @@ pub mod prepared;
 mod rejoin;
 pub mod remote_catalogs;
 mod renumber;
+pub mod restored;
 pub mod resync;
 pub mod row_check;
 mod secrets;

@@ -1,5 +1,6 @@
 //! Decides what becomes of a member that can't start as it was; see [`rejoin`].
 
+use super::backup;
 use crate::pg::{elog, guc, sys};
 use pgr_core::ids::GroupId;
 use pgr_core::runtime::start::{self, Site};
@@ -29,6 +30,7 @@ pub fn decide(site: &Site, group: GroupId, error: &StartError) -> Result<Way, St
                 "{error}, and it answers there: this is a copy of its directory; remove it, and let a new server join"
             ));
         }
+        backup::check_snapshot()?;
         // A copy of the directory could vote under the same number. But a group of two can't drop a
         // member that is away.
         if others.is_some_and(|others| others.iter().filter(|m| m.voter).count() < 2) {
@@ -49,6 +51,7 @@ pub fn decide(site: &Site, group: GroupId, error: &StartError) -> Result<Way, St
             "{error}; no other member votes: run STOP REPLICATION, and begin a new group"
         ));
     }
+    backup::check_snapshot()?;
     if guc::rejoin_interval().is_none() {
         return Err(format!(
             "{error}; with \"replication_rejoin_interval\" above 0, a restart lets it join as a new member"

@@ -1,5 +1,6 @@
 //! Decides which server runs the subscriptions of a replicated database.
 
+use super::restored;
 use super::resync::inherited;
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{self, Result};
@@ -7,6 +8,9 @@ use crate::pg::{self, backend, maintenance, shmem, sys};
 use crate::process::wait::{self, Topic, Wait};
 use crate::process::{databases, singleton};
 use crate::worker::barrier;
+use pgr_core::datadir::group_file::SUBSCRIPTION_ERROR;
+use std::ffi::CStr;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 /// Sets whether this member runs the subscriptions. Returns true if it begins to do so; then the
@@ -37,6 +41,19 @@ pub fn are_run_here(database: u32) -> bool {
     let runs = || shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1;
     (!databases::is_replicated(database) || runs())
         && !(databases::has_group() && inherited::has(database))
+        && !restored::holds_subscriptions()
+}
+
+/// Called with the message of each error. That of a subscription's worker is kept for `pgr move`,
+/// which can't read the server's log.
+pub fn note_error(message: &CStr) {
+    // SAFETY: reads variables of this process.
+    let subscription = unsafe { sys::pgr_shim_own_subscription() };
+    if subscription != 0 {
+        let text = [format!("{subscription} ").as_bytes(), message.to_bytes()].concat();
+        // The log has the error in any case.
+        let _ = std::fs::write(Path::new(shmem::DATA_DIR).join(SUBSCRIPTION_ERROR), text);
+    }
 }
 
 /// Gives up the subscriptions, because this server leaves a group that continues with them. This

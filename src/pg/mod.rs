@@ -65,4 +65,5 @@ pub mod victim;
 pub mod patchset {
     include!(concat!(env!("OUT_DIR"), "/patchset.rs"));
 }
+pub mod withheld;
 pub mod xact_log;

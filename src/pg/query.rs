@@ -24,18 +24,13 @@ pub fn system_apart(sql: &str) -> Result<()> {
 
 /// The first column of a query's first row, as text. `None` if there is no row, or if it is null.
 pub fn first(sql: &str) -> Result<Option<String>> {
-    first_of(sql, None)
-}
-
-/// Returns the first column of a query's first row as text, or `None` for no row or a null. If the
-/// query reads a user's `table`, the planner evaluates the constant parts of its indexes and
-/// statistics, and does that with the rights of its owner.
-pub fn first_of(sql: &str, table: Option<u32>) -> Result<Option<String>> {
-    let text = first_bytes(sql.as_bytes(), table)?;
+    let text = first_bytes(sql.as_bytes(), None)?;
     Ok(text.map(|text| text.to_string_lossy().into_owned()))
 }
 
-/// Like [`first_of`], with the query and its answer in the encoding of the database.
+/// Like [`first`], with the query and its answer in the encoding of the database. If the query
+/// reads a user's `table`, the planner evaluates the constant parts of its indexes and statistics,
+/// and does that with the rights of its owner.
 pub fn first_bytes(sql: &[u8], table: Option<u32>) -> Result<Option<CString>> {
     let sql = c_string(sql)?;
     let text = guard::call(std::ptr::null(), |out, e| {

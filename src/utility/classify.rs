@@ -28,7 +28,7 @@ use crate::commands::{remove_member, set_gcs, set_leader, set_locks, start_stop}
 use crate::member::subscription;
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::relation::{self, Handle};
-use crate::pg::{backend, local, names, query, shmem, sys};
+use crate::pg::{backend, local, names, query, shmem, sys, withheld};
 use crate::process::{databases, left, membership};
 use crate::worker::locks::locker::{LOCKER, run};
 use crate::worker::{column_versions, consistency, fairness, group_xid, reservation};
@@ -121,6 +121,7 @@ unsafe extern "C" fn process_utility(
             group_xid::after_write()
         }),
     }
+    boundary(withheld::end);
 }
 
 /// Checks a statement. Returns `None` if the statement is already completed.

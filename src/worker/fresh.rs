@@ -73,7 +73,7 @@ pub fn refuses_rows() -> bool {
         Reads::Eventual => !may_see_old_data() && is_cut_off(),
         Reads::Auto | Reads::Before => false,
     };
-    is_old && shmem::lock_state().mode().refuses_stale_reads()
+    is_old && shmem::lock_state().mode().refuses_stale_reads() || is_left_behind()
 }
 
 /// Whether it must not, because its server has left the group.

@@ -96,3 +96,11 @@ former() { restores "$(basename "$place"/repository/backup/main-*)" '1 2' && hal
 check "its stanza is not" former
 latest() { restores next '1 2 3' && halt copy; }
 check "the new name has all rows" latest
+
+with_tablespace() {
+	run 'mkdir space' && serve spaced 1 '--group spaced --form' &&
+		live "CREATE TABLESPACE space LOCATION '$place/space'; CREATE TABLE far () TABLESPACE space" &&
+		serve new 2 '--group spaced --peers 127.0.0.1:7651,127.0.0.1:7652 --advertise 127.0.0.1:7652' &&
+		says new 'took a full backup'
+}
+check "a member that has got a tablespace with its copy takes backups" with_tablespace

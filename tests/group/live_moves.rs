@@ -35,12 +35,21 @@ fn a_move_refuses_what_it_would_lose_and_closes_its_source_to_all() {
     };
     let start = "start --run-as-owner";
     shows("start", false, "need --run-as-owner");
+    with(
+        "CREATE SCHEMA pgr_move AUTHORIZATION shop; COMMENT ON SCHEMA pgr_move IS 'run_as_owner'",
+        "DROP SCHEMA pgr_move",
+        &|| shows("start", false, "need --run-as-owner"),
+    );
     with("CREATE UNLOGGED TABLE cart ()", "DROP TABLE cart", &|| {
         shows(start, false, "SET LOGGED on these: public.cart");
     });
     on_old("INSERT INTO t VALUES (1, 1), (2, 2)").expect("rows");
     group.execute(1, "ALTER TABLE t ADD CONSTRAINT one CHECK (tenant = 1)");
-    shows(start, false, "fails again and again to copy public.t");
+    shows(
+        start,
+        false,
+        "to copy public.t: new row for relation \"t\" violates check constraint",
+    );
     group.execute(
         1,
         "BEGIN READ WRITE; ALTER TABLE t DROP CONSTRAINT one; COMMIT",
@@ -56,6 +65,12 @@ fn a_move_refuses_what_it_would_lose_and_closes_its_source_to_all() {
         &|| {
             shows("status", false, "only one end has: public.t.late");
         },
+    );
+
+    with(
+        "ALTER TABLE t ALTER tenant TYPE numeric",
+        "ALTER TABLE t ALTER tenant TYPE int4",
+        &|| shows("switch", false, "public.t.tenant numeric"),
     );
 
     shows("switch", true, "--to is open");

@@ -152,6 +152,7 @@ fn every_section_with_a_recipe_has_a_test() {
         include_str!("fit.rs"),
         include_str!("manual.rs"),
         include_str!("resync.rs"),
+        include_str!("trust.rs"),
     ]
     .concat();
     for file in fs::read_dir(docs()).expect("the manual") {

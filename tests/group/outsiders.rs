@@ -7,7 +7,8 @@ use support::archive::base_backup;
 use support::{Incident, TIMEOUT, TestGroup, await_state, group, incidents};
 
 const INIT: &str = "CREATE TABLE t AS SELECT 1 AS v; SELECT lo_from_bytea(4711, 'old');
-    CREATE ROLE clerk LOGIN; CREATE ROLE watcher LOGIN IN ROLE pg_monitor;
+    CREATE SEQUENCE s; GRANT SELECT ON s TO PUBLIC;
+    CREATE ROLE clerk LOGIN REPLICATION; CREATE ROLE watcher LOGIN IN ROLE pg_monitor;
     GRANT SELECT ON t TO PUBLIC; GRANT SELECT ON LARGE OBJECT 4711 TO PUBLIC";
 const READS: [&str; 3] = ["TABLE t", "COPY t TO STDOUT", "SELECT lo_get(4711)"];
 const EVENTUAL: &str = "SET replication_consistency = eventual";
@@ -39,6 +40,26 @@ fn only_administrators_see_old_data(server: &Server, mut clerk: Client) {
     for sql in READS {
         assert_closed(clerk.batch_execute(sql), sql);
     }
+    assert_closed(clerk.batch_execute("TABLE pg_stats"), "samples of rows");
+    let copy = |user| {
+        let arguments = [
+            "-p",
+            &server.port.to_string(),
+            "-h",
+            "127.0.0.1",
+            "-U",
+            user,
+        ];
+        let arguments = [
+            &arguments[..],
+            &["-c", "fast", "-X", "none", "-t", "blackhole"],
+        ]
+        .concat();
+        server.run("a base backup", "pg_basebackup", &arguments)
+    };
+    let refusal = copy("clerk").expect_err("all data").to_string();
+    assert!(refusal.contains("may still log in"), "{refusal}");
+    copy("postgres").expect("a superuser's backup");
     for options in ["", "options='-c replication_consistency=eventual'"] {
         assert_closed(log_in(server, &format!("user=clerk {options}")), "a login");
     }
@@ -64,9 +85,10 @@ fn a_former_member_is_closed_until_it_is_made_independent() {
 fn a_member_that_is_cut_off_serves_others_only_if_its_configuration_says_so() {
     let group = group("outsiders-alone", 2, INIT);
     let first = &group.servers[0];
-    let clerk = log_in(first, "user=clerk").expect("a login");
+    let mut clerk = log_in(first, "user=clerk").expect("a login");
     group.servers[1].kill().expect("kill");
     await_state(first, "no_quorum");
+    assert_closed(clerk.batch_execute("TABLE pg_sequences"), "a sequence");
     only_administrators_see_old_data(first, clerk);
 
     (first.configure("replication_consistency = eventual\n")).expect("configure");

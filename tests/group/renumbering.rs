@@ -129,6 +129,23 @@ fn a_member_that_starts_at_another_address_joins_again() {
 }
 
 #[test]
+fn a_snapshot_takes_the_place_of_its_member_elsewhere_only_if_it_is_asked_to() {
+    let group = group("snapshot-elsewhere", 3, TABLE);
+    let (third, original) = (&group.servers[2], group.dir.join("original"));
+    write(&group, 3);
+    third.stop(StopMode::Fast).expect("stop");
+    fs::rename(&third.data, &original).expect("rename");
+    copy(&original, &third.data);
+    group.edit_gcs(third, "127.0.0.3:", "127.0.0.13:");
+    third.start(TIMEOUT).expect("start");
+    let failure = await_state(third, "failed").failure.expect("a reason");
+    assert!(failure.contains("join.signal"), "{failure}");
+    third.stop(StopMode::Fast).expect("stop");
+    fs::write(third.data.join("join.signal"), "").expect("write");
+    assert_comes_back(&group, 3, 4, 100);
+}
+
+#[test]
 fn one_of_two_members_keeps_its_number_at_another_address() {
     let group = group("new-address-of-two", 2, TABLE);
     write(&group, 2);

@@ -6,11 +6,15 @@ use crate::leaving::takes_no_writes;
 use local_group::Server;
 use local_group::group::GROUP_PORT_OFFSET;
 use local_group::group::query_one;
-use local_group::server::StopMode;
+use local_group::server::{StopMode, wait_for};
 use support::archive::{self, Restored};
-use support::{TIMEOUT, TestGroup, group};
+use support::{Incident, TIMEOUT, TestGroup, group, incidents};
 
 const ROWS: &str = "SELECT count(*) FROM t";
+const FEED: &str =
+    "CREATE SUBSCRIPTION feed CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false);
+    ALTER SUBSCRIPTION feed ENABLE";
+const IS_FED: &str = "SELECT subenabled FROM pg_subscription";
 
 /// A copy of a member that has row 1. The group deletes it afterwards.
 fn copy(group: &mut TestGroup) -> Server {
@@ -72,9 +76,86 @@ fn what_was_restored_or_a_standby_does_not_join() {
     is_apart(&group, &standby);
 }
 
+/// A restore of the folder `backup`, as far as the archive leads. It is not started yet.
+fn restore(of: &Server, settings: &str) -> Restored {
+    let settings = format!("restore_command = 'cp ../archive/%f %p'\n{settings}");
+    Restored::prepare(of, "backup", "recovery.signal", &settings)
+}
+
+fn archiving(name: &str) -> TestGroup {
+    let mut options = support::options(1);
+    options.configuration.push_str(archive::SETTINGS);
+    support::group_with(name, options, "")
+}
+
+#[test]
+fn a_restore_by_hand_runs_no_subscription_until_it_is_told_to() {
+    let group = archiving("restored-feed");
+    let first = &group.servers[0];
+    group.execute(1, FEED);
+    archive::base_backup(first, "backup", &[]).expect("a backup");
+    let gcs = format!(
+        "replication_gcs = 'egcs:listen=127.0.0.9:{}'",
+        first.port + 4
+    );
+    for settings in ["", &gcs] {
+        let restored = restore(first, &format!("hot_standby = off\n{settings}"));
+        let (server, attempt) = (&restored.0, "could not connect to the publisher");
+        let _ = std::fs::remove_file(&server.log);
+        server.start(TIMEOUT).expect("start");
+        let is_enabled = || query_one::<bool>(server, "postgres", IS_FED).ok();
+        assert_eq!(wait_for(TIMEOUT, is_enabled), Some(false));
+        let log = server.log_tail(200);
+        assert!(
+            log.contains("feed ENABLE in database app") && !log.contains(attempt),
+            "{log}"
+        );
+        if !settings.is_empty() {
+            let allow = "ALTER DATABASE app ALLOW WRITES";
+            server.execute("app", "opening", allow).expect(allow);
+        }
+        let enable = "ALTER SUBSCRIPTION feed ENABLE";
+        server.execute("app", "enabling", enable).expect(enable);
+        let has_tried = || server.log_tail(200).contains(attempt).then_some(());
+        wait_for(TIMEOUT, has_tried).expect("its worker starts");
+        assert_eq!(is_enabled(), Some(true));
+    }
+
+    let standby = Restored::start(first, "backup", "standby.signal", "");
+    let mut early = standby.0.connect("app").expect("a standby");
+    early.batch_execute("SELECT pg_promote()").expect("promote");
+    let refusal = early.batch_execute("ALTER SUBSCRIPTION feed ENABLE");
+    let refusal = refusal.expect_err("the next login would undo it");
+    assert_eq!(refusal.code().map(|code| code.code()), Some("55000"));
+}
+
+#[test]
+fn a_restore_writes_into_no_tablespace_of_its_member() {
+    let group = archiving("restored-space");
+    let first = &group.servers[0];
+    archive::base_backup(first, "backup", &[]).expect("a backup");
+    let place = group.dir.join("space");
+    std::fs::create_dir(&place).expect("a folder");
+    first.account.own(&place).expect("chown");
+    group.execute(
+        1,
+        &format!("CREATE TABLESPACE space LOCATION '{}'", place.display()),
+    );
+    group.execute(1, "CREATE TABLE t TABLESPACE space AS SELECT 1");
+    archive::await_archived(first);
+    let restored = restore(first, "hot_standby = off");
+    incidents::declare(&restored.0, &[Incident::Crash]);
+    // The server may end before or after it has begun to listen.
+    let _ = restored.0.start(TIMEOUT);
+    let refusal = "is in use as a tablespace of another server";
+    let is_refused = || restored.0.log_tail(50).contains(refusal).then_some(());
+    wait_for(TIMEOUT, is_refused).unwrap_or_else(|| panic!("{}", restored.0.log_tail(30)));
+}
+
 #[test]
 fn a_copy_without_a_group_is_given_back_by_one_statement() {
     let mut group = group("given-back", 2, crate::leaving::TABLES);
+    group.execute(1, FEED);
     let copy = copy(&mut group);
     copy.configure("replication_gcs = ''\n").expect("configure");
     copy.start(TIMEOUT).expect("start");
@@ -84,6 +165,7 @@ fn a_copy_without_a_group_is_given_back_by_one_statement() {
     copy.execute("postgres", "stopping", stop).expect(stop);
     group.execute(copy.number, "INSERT INTO t VALUES (2, 'own')");
     assert_eq!(query_one::<i64>(&copy, "app", ROWS).expect("rows"), 2);
+    assert!(!query_one::<bool>(&copy, "app", IS_FED).expect(IS_FED));
 }
 
 #[test]

@@ -147,7 +147,7 @@ fn all_members_but_the_origin_fail_or_crash_under_load_and_come_back() {
         group.execute(1, CRASH);
         others.iter().for_each(|s| await_copies(&group, s, 2));
     });
-    for (server, place) in others.iter().zip(["m2.disk", "m3/pg_group.tablespaces/1"]) {
+    for (server, place) in others.iter().zip(["m2.disk", "m3.tablespaces/1"]) {
         assert_eq!(log(server).matches("was terminated by signal").count(), 3);
         assert!(line(server, "could not apply").contains("crashed 3 times"));
         let sql = "SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'disk'";
@@ -156,6 +156,30 @@ fn all_members_but_the_origin_fail_or_crash_under_load_and_come_back() {
         group.execute(server.number, "INSERT INTO far VALUES (0)");
     }
     group.assert_identical();
+}
+
+#[test]
+fn a_failed_member_keeps_more_than_its_size_of_what_only_one_server_has() {
+    let mut options = support::options(3);
+    options.configuration += "replication_compression = off\n";
+    let plain = format!("{TABLES} ALTER TABLE t ALTER v SET STORAGE EXTERNAL");
+    let group = group_with("failed-keeps", options, &plain);
+    let third = &group.servers[2];
+    set(third, "SET replication_provider = ''");
+    set(third, "SET replication_log_keep_size = '64MB'");
+    group.declare(3, &[Incident::Failure, Incident::Resync]);
+    group.execute(3, FAIL);
+    group.execute(1, "INSERT INTO t VALUES (0)");
+    await_failure(third, "replication_provider");
+    group.servers[1].kill().expect("kill");
+    for round in 0..25 {
+        let rows = "repeat('x', 200000) FROM generate_series(1, 40) i";
+        group.execute(1, &format!("INSERT INTO t SELECT {round} * 40 + i, {rows}"));
+        group.execute(1, "CHECKPOINT");
+    }
+    group.servers[0].kill().expect("kill");
+    group.start(2);
+    group.await_value(&group.servers[1], "SELECT count(*) FROM t", 1001);
 }
 
 #[test]

@@ -342,6 +342,14 @@ fn start_makes_unlogged_relations_logged_also_in_a_closed_database() {
     group.execute(1, circle);
     assert_refused(&group, circle, &SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
     group.execute(1, "ALTER TABLE parent DROP CONSTRAINT circle");
+    let publication = "CREATE PUBLICATION everything FOR ALL TABLES";
+    group.execute(1, publication);
+    assert_refused(
+        &group,
+        publication,
+        &SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+    );
+    group.execute(1, "DROP PUBLICATION everything");
     group.execute(1, START);
     group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
     group.execute(2, "ALTER DATABASE archive ALLOW_CONNECTIONS true");
@@ -476,4 +484,45 @@ fn data_of_stock_postgresql_can_be_replicated() {
     says(true, "unknown");
     rename("pg_stat_get_replication_log", "postgres_r_version");
     says(false, "member 1 can't be checked: 42883");
+}
+
+#[test]
+fn status_names_what_is_local_until_it_is_declared_and_what_it_cannot_enter() {
+    let group = configured("start-declared", "replication_unlogged_tables = auto\n", "");
+    group.execute(1, "CREATE DATABASE earlier");
+    group.execute(1, "ALTER DATABASE app START REPLICATION IN GROUP app");
+    let first = &group.servers[0];
+    let local = || {
+        let (is_sound, text) = pgr(&group, &["status", &first.url("app")], &[]);
+        assert!(is_sound, "{text}");
+        let lines = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("not replicated: "));
+        Vec::from_iter(
+            lines
+                .filter_map(|line| line.split(';').next())
+                .map(String::from),
+        )
+    };
+    assert_eq!(local(), [""; 0]);
+    group.execute(1, "CREATE DATABASE later");
+    group.execute(1, "CREATE UNLOGGED TABLE cache ()");
+    let unlogged = "unlogged table public.cache in database app";
+    assert_eq!(local(), [unlogged, "database \"later\""]);
+    group.execute(1, "ALTER DATABASE later SET pgr.local = on");
+    group.execute(
+        1,
+        "ALTER DATABASE app SET replication_unlogged_tables = local",
+    );
+    assert_eq!(local(), [""; 0]);
+
+    group.execute(1, START);
+    group.execute(
+        1,
+        "ALTER DATABASE later SET session_preload_libraries = missing",
+    );
+    let (is_sound, text) = pgr(&group, &["status", &first.url("app")], &[]);
+    let problem = "database \"later\" of member 1 can't be checked";
+    assert!(!is_sound && text.contains(problem), "{text}");
+    group.execute(1, "ALTER DATABASE later RESET ALL");
 }

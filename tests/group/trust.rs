@@ -1,5 +1,6 @@
 //! The group's secret and certificates, changed while the group runs.
 
+use crate::manual::recipe;
 use crate::pgr_command::pgr;
 use local_group::Server;
 use local_group::server::{StopMode, wait_for};
@@ -220,4 +221,33 @@ fn one_edit_changes_the_secret_also_on_a_member_that_is_away() {
     has_logged(3, "no longer accepts its former secret");
     group.await_value(&group.servers[0], count, 2);
     wait_for(TIMEOUT, || status().0.then_some(())).expect("a clean status");
+}
+
+#[test]
+fn an_invitation_yields_no_newer_secret_than_its_own() {
+    let mut group = group("old-invitation", 2, "");
+    let invite = &recipe("security: Invitations");
+    let text: String = group.client(1).query_one(invite, &[]).expect(invite).get(0);
+    let late = group.prepare_join(&mut |_| {}).expect("a base backup");
+    let file = group.dir.join("secret");
+    private_file(&late.data.join("pg_group.invitation"), &file, &text);
+    let [listen, seed] = [&late, &group.servers[0]].map(|server| group.group_address(server));
+    let gcs = format!("replication_gcs = 'egcs:listen={listen};seeds={seed}'\n");
+    late.configure(&gcs).expect("configure");
+
+    // Until member 2 has the new secret, too, member 1 knows both.
+    let old = fs::read_to_string(&file).expect("the secret");
+    fs::write(&file, "5A".repeat(32)).expect("write");
+    group.execute(1, "SELECT pg_reload_conf()");
+    let has_both = || {
+        group.servers[0]
+            .log_tail(40)
+            .find("keeps its former secret")
+    };
+    wait_for(TIMEOUT, has_both).expect("a reload");
+    late.start(TIMEOUT).expect("start");
+    let got = || fs::read_to_string(late.data.join("pg_group.secret")).ok();
+    let got = wait_for(TIMEOUT, got).unwrap_or_else(|| panic!("{}", late.log_tail(30)));
+    late.stop(StopMode::Immediate).expect("stop");
+    assert_eq!(got.trim(), old.trim());
 }

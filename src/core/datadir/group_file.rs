@@ -25,6 +25,8 @@ pub const INVITATION: &str = "pg_group.invitation";
 pub const FORMING: &str = "pgr.forming";
 /// A file in which `pgr run` says what the data was restored from. It goes with the data.
 pub const RESTORED: &str = "pgr.restored";
+/// Has the OID of the subscription whose worker has failed last, a space, and the message.
+pub const SUBSCRIPTION_ERROR: &str = "pg_group/subscription_error";
 
 /// Subdirectory for the files that belong to this server as a member.
 pub const DIR: &str = "pg_group";
@@ -164,6 +166,12 @@ pub fn replace(data_dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     drop(file);
     fs::rename(&temporary, data_dir.join(name))?;
     File::open(data_dir)?.sync_all()
+}
+
+/// Removes a file durably, if it exists.
+pub fn withdraw(folder: &Path, name: &str) -> io::Result<()> {
+    let removed = super::missing::found(fs::remove_file(folder.join(name)))?;
+    removed.map_or(Ok(()), |()| File::open(folder)?.sync_all())
 }
 
 /// Whether the data directory has the file.

@@ -16,11 +16,12 @@
 
 pub mod archive;
 pub mod files;
+pub mod locations;
 pub mod relations;
 mod space;
 
 use super::database_list::List;
-use super::group_file::{DIR, MEMBERS, State, replace};
+use super::group_file::{self, DIR, MEMBERS, State, replace};
 use super::join_signal;
 use super::offer::Offer;
 use crate::codec::Codec;
@@ -51,7 +52,7 @@ const INHERITED: &str = "inherited";
 pub const TABLESPACES: &str = "pg_tblspc";
 /// The part of a copy that lies in a tablespace's location.
 const STAGED: &str = "pg_group.copy";
-/// Has the locations of tablespaces that only the provider had.
+/// Has the locations of tablespaces that only the provider had, until they are moved out.
 const SPARE_TABLESPACES: &str = "pg_group.tablespaces";
 pub(crate) const WAL: &str = "pg_wal";
 /// End of the name of a timeline's history file.
@@ -89,7 +90,7 @@ const DATA: [&str; 27] = [
     "pg_twophase",
     WAL,
     "pg_xact",
-    super::group_file::RESTORED,
+    group_file::RESTORED,
 ];
 
 /// Takes no connections, so as a rule it is as initdb has made it.
@@ -247,8 +248,7 @@ pub fn inherited(data_dir: &Path) -> BTreeSet<u32> {
 
 /// Ends [`inherited`].
 pub fn forget_inherited(data_dir: &Path) -> io::Result<()> {
-    let own = data_dir.join(DIR);
-    found(fs::remove_file(own.join(INHERITED)))?.map_or(Ok(()), |()| sync(&own))
+    group_file::withdraw(&data_dir.join(DIR), INHERITED)
 }
 
 fn read_state(dir: &Path) -> io::Result<Option<State>> {
@@ -338,8 +338,7 @@ pub fn is_fresh(data_dir: &Path) -> bool {
 
 /// Ends [`is_fresh`].
 pub fn settle(data_dir: &Path) -> io::Result<()> {
-    let own = data_dir.join(DIR);
-    found(fs::remove_file(own.join(FRESH)))?.map_or(Ok(()), |()| sync(&own))
+    group_file::withdraw(&data_dir.join(DIR), FRESH)
 }
 
 /// Replaces the data if there is a whole copy. No other process of the server runs.

@@ -3,6 +3,7 @@
 pub mod demand;
 pub mod loan_policy;
 pub mod locker;
+pub mod mentions;
 pub mod oid_share;
 pub mod phase;
 pub mod retry_buffer;

@@ -740,7 +740,18 @@ extern int	pgr_shim_origin_row_name(Relation catalog, HeapTuple row, const char 
 extern int	pgr_shim_origin_create(const char *name, ErrorData **edata);
 extern int	pgr_shim_origin_drop(const char *name, ErrorData **edata);
 
+/* shim_withheld.c */
+extern int	pgr_shim_users_settings(List **out, ErrorData **edata);
+extern int	pgr_shim_computed_definitions(Oid relation, List **out, ErrorData **edata);
+extern int	pgr_shim_function_definitions(const char *name, List **out, ErrorData **edata);
+extern int	pgr_shim_withhold(const char *name, ErrorData **edata);
+extern int	pgr_shim_check_withheld(ErrorData **edata);
+extern void pgr_shim_forget_withheld(void);
+
 /* shim_subscription.c */
+extern int	pgr_shim_lock_subscriptions(ErrorData **edata);
+extern int	pgr_shim_disable_subscriptions(ErrorData **edata);
+extern Oid	pgr_shim_own_subscription(void);
 extern void pgr_shim_wake_launcher(void);
 extern int	pgr_shim_give_up_subscriptions(Oid database, ErrorData **edata);
 extern int	pgr_shim_disable_subscription(const DropSubscriptionStmt *drop, bool *out,

@@ -16,6 +16,7 @@
 #include "utils/timestamp.h"
 
 /* Rust */
+extern void pgr_check_redo_location(const char *location);
 extern bool pgr_is_group_xid(uint64 xid);
 extern bool pgr_passes_target(const PgrRecoveryTarget *target, const PgrEndRecord *record, bool stops);
 extern bool pgr_reaches_target(const PgrRecoveryTarget *target, const PgrEndRecord *record);
@@ -130,7 +131,11 @@ const char *
 pgr_redo_location(const char *location)
 {
 	/* An empty location stands for a folder in pg_tblspc. */
-	return GetConfigOption("pgr.trial", true, false) != NULL && ArchiveRecoveryRequested ? "" : location;
+	if (ArchiveRecoveryRequested && GetConfigOption("pgr.trial", true, false) != NULL)
+		return "";
+	if (ArchiveRecoveryRequested && location[0] != '\0')
+		pgr_check_redo_location(location);
+	return location;
 }
 
 bool

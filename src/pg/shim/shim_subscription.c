@@ -11,6 +11,7 @@
 #include "catalog/pg_subscription.h"
 #include "catalog/pg_subscription_rel.h"
 #include "catalog/pg_type.h"
+#include "commands/dbcommands.h"
 #include "executor/tuptable.h"
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
@@ -19,6 +20,7 @@
 #include "replication/postgres_r.h"
 #include "replication/slot.h"
 #include "replication/walreceiver.h"
+#include "replication/worker_internal.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
@@ -93,6 +95,55 @@ int
 pgr_shim_give_up_subscriptions(Oid database, ErrorData **edata)
 {
 	PGR_GUARD(edata, give_up_subscriptions(database));
+}
+
+/* Keeps all others from changing subscriptions, until the transaction ends. */
+int
+pgr_shim_lock_subscriptions(ErrorData **edata)
+{
+	PGR_GUARD(edata, LockRelationOid(SubscriptionRelationId, ShareRowExclusiveLock));
+}
+
+static void
+disable_subscriptions(void)
+{
+	Relation	rel = table_open(SubscriptionRelationId, RowExclusiveLock);
+	SysScanDesc scan;
+	HeapTuple	tuple;
+
+	PushActiveSnapshot(GetTransactionSnapshot());
+	scan = systable_beginscan(rel, InvalidOid, false, NULL, 0, NULL);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		HeapTuple	changed = heap_copytuple(tuple);
+		Form_pg_subscription sub = (Form_pg_subscription) GETSTRUCT(changed);
+		const char *name = quote_identifier(NameStr(sub->subname));
+
+		if (!sub->subenabled)
+			continue;
+		sub->subenabled = false;
+		CatalogTupleUpdate(rel, &tuple->t_self, changed);
+		ereport(LOG_SERVER_ONLY,
+				errmsg("subscription %s is disabled; if this server replaces its original, run ALTER SUBSCRIPTION %s ENABLE in database %s",
+					   name, name, get_database_name(sub->subdbid)));
+	}
+	systable_endscan(scan);
+	PopActiveSnapshot();
+	table_close(rel, NoLock);
+}
+
+/* Disables the subscriptions of all databases. */
+int
+pgr_shim_disable_subscriptions(ErrorData **edata)
+{
+	PGR_GUARD(edata, disable_subscriptions());
+}
+
+/* The subscription for which this process works, or InvalidOid. */
+Oid
+pgr_shim_own_subscription(void)
+{
+	return IsLogicalWorker() ? MyLogicalRepWorker->subid : InvalidOid;
 }
 
 /*

@@ -3,6 +3,7 @@
 use super::contents::TABLES;
 use super::end::{MoveSide, THIS_DATABASE};
 use local_group::Result;
+use pgr_core::datadir::group_file::SUBSCRIPTION_ERROR;
 use std::collections::BTreeSet;
 
 /// From version 16 on, a subscription writes as the owner of a table, and refuses policies.
@@ -33,8 +34,8 @@ pub fn fit(from: &mut MoveSide, to: &mut MoveSide, runs_as_owner: bool) -> Resul
         AND relpersistence <> 't' AND oid >= 16384
         AND relnamespace::regnamespace::text <> 'pgr_move'";
     let columns = format!(
-        "SELECT format('%s.%I', attrelid::regclass, attname) FROM pg_attribute
-         WHERE attrelid IN ({relations} AND relkind = 'r') AND attnum > 0 AND NOT attisdropped"
+        "SELECT format('%s.%I %s', attrelid::regclass, attname, format_type(atttypid, atttypmod))
+         FROM pg_attribute WHERE attrelid IN ({relations} AND relkind = 'r') AND attnum > 0 AND NOT attisdropped"
     );
     (([relations, &columns]).iter()).try_for_each(|names| have_equal(from, to, names))
 }
@@ -113,10 +114,25 @@ impl Errors {
         if self.count()? < self.before + Self::PASSING {
             return Ok(());
         }
+        let cause = self
+            .last()
+            .unwrap_or_else(|| "the server's log has the error".into());
         Err(self.servers[0].error(format!(
-            "the subscription fails again and again {work}; \
-             the server's log has the error, in a group that of the leader"
+            "the subscription fails again and again {work}: {cause}"
         )))
+    }
+
+    /// The newest error that a member has kept. Stock servers keep none.
+    fn last(&mut self) -> Option<String> {
+        let sql = format!(
+            "SELECT extract(epoch FROM modification), substr(note, length(s.oid::text) + 2)
+             FROM pg_subscription s, pg_stat_file('{SUBSCRIPTION_ERROR}'), pg_read_file('{SUBSCRIPTION_ERROR}') note
+             WHERE (subname, subdbid) = ('pgr_move', {THIS_DATABASE}) AND note LIKE s.oid || ' %'"
+        );
+        let servers = self.servers.iter_mut().filter(|server| server.is_group);
+        let notes = servers.filter_map(|server| server.query(&sql).ok()?.pop());
+        let newest = notes.max_by_key(|note| note.text(0).to_owned())?;
+        Some(newest.text(1).into())
     }
 
     fn count(&mut self) -> Result<u64> {

@@ -121,9 +121,6 @@ impl Recovery<'_> {
                     POSTGRES_PASSWORD must be those of the old group";
         let mut session = server.session_or_refusal()?.map_err(during(step))?;
         way.check(&mut session, &self.scratch())?;
-        if !self.is_trial {
-            disable_subscriptions(&mut session).map_err(during("disabling subscriptions"))?;
-        }
         build_indexes(&mut session, self.is_trial).map_err(during("checking the databases"))?;
         server.stop()
     }
@@ -166,22 +163,6 @@ fn forget_other_machine(data: &Path) -> std::io::Result<()> {
             }
         }
         std::fs::write(data.join(file), content)?;
-    }
-    Ok(())
-}
-
-/// A publisher gives each change only once, and the group of the backup may still be running. The
-/// catalog is changed directly, because a database need not take connections.
-fn disable_subscriptions(session: &mut Connection) -> libpq::Result<()> {
-    let disable = "UPDATE pg_subscription SET subenabled = false FROM pg_database d
-        WHERE subenabled AND d.oid = subdbid RETURNING quote_ident(subname), datname";
-    session.execute(UNRESTRAINED)?;
-    for row in session.query(disable)? {
-        let (name, database) = (row.text(0), row.text(1));
-        say(&format!(
-            "subscription {name} is disabled; if this group replaces the old one, run ALTER \
-             SUBSCRIPTION {name} ENABLE in database {database}"
-        ));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 use super::nodes::{node, nodes};
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::{relation, sys};
-use crate::process::left;
+use crate::process::{left, membership};
 use crate::worker::{consistency, errors, fresh};
 use pgr_core::ids::FIRST_NORMAL_OID;
 
@@ -20,15 +20,15 @@ extern "C" fn check_permissions(
     _permissions: *mut sys::List,
     _reports: bool,
 ) -> bool {
-    if fresh::refuses_rows() || fresh::is_left_behind() {
+    if fresh::refuses_rows() {
         boundary(|| refuse(entries));
     }
     true
 }
 
-/// Called before a large object is opened.
-pub fn check_large_object() -> Result<()> {
-    match fresh::refuses_rows() || fresh::is_left_behind() {
+/// Called before a large object is opened, or the value of a sequence is shown.
+pub fn check_outside_executor() -> Result<()> {
+    match fresh::refuses_rows() {
         true => Err(refusal(sys::AccessShareLock)),
         false => Ok(()),
     }
@@ -49,7 +49,15 @@ fn refuse(entries: *mut sys::List) -> Result<()> {
     for entry in nodes(entries) {
         // SAFETY: a range table.
         let entry = unsafe { node::<sys::RangeTblEntry>(entry) };
-        if (entry.relid >= FIRST_NORMAL_OID || entry.relid == sys::LargeObjectRelationId)
+        let has_rows = match entry.relid {
+            sys::LargeObjectRelationId => true,
+            // These have samples of rows.
+            sys::StatisticRelationId | sys::StatisticExtDataRelationId => {
+                !membership::may_see_old_data()
+            }
+            other => other >= FIRST_NORMAL_OID,
+        };
+        if has_rows
             && matches!(
                 relation::persistence_and_kind(entry.relid)?,
                 (b'p', b'r' | b'p' | b'm' | b'S')

@@ -236,13 +236,59 @@ fn a_custom_parameter_travels_only_where_code_may_read_it() {
     let search = "CREATE TABLE words (w text);
         CREATE INDEX ON words USING gin (to_tsvector('english', w))";
     client.batch_execute(search).expect(search);
-    assert!(!is_stored("first secret"));
-    run(
-        &mut client,
-        "SET test.key = 'second secret'; REINDEX INDEX i",
-    );
+    for sql in [
+        "CREATE EXTENSION pg_trgm; CREATE INDEX ON words USING gin (w gin_trgm_ops)",
+        "CREATE FUNCTION wrapped(int4) RETURNS text IMMUTABLE RETURN seen($1)",
+        "CREATE FUNCTION id(bytea) RETURNS text RETURN current_setting('test.key')",
+        "CREATE OPERATOR ### (RIGHTARG = int4, FUNCTION = seen)",
+        "CREATE EXTENSION citext; SET citext.key = 'first secret'",
+        "SET test.text = 'second secret'; CREATE INDEX ON t (wrapped(id))",
+        "CREATE INDEX ON t ((### id))",
+        "CREATE TEMP TABLE mine AS SELECT 1 id",
+        "CREATE FUNCTION keyed(int4) RETURNS text IMMUTABLE RETURN $1 || current_setting('test.key')",
+        "CREATE INDEX ON mine (keyed(id))",
+        "VACUUM ANALYZE t, mine",
+        "CREATE INDEX CONCURRENTLY ON t (wrapped(id))",
+        "REINDEX TABLE t",
+        "REINDEX TABLE CONCURRENTLY t",
+        "VACUUM ANALYZE t",
+        "VACUUM FULL t",
+    ] {
+        run(&mut client, sql);
+    }
+
+    // Other members would compute something else than the session.
+    let by_name = "CREATE FUNCTION by_name(text) RETURNS int4 IMMUTABLE PARALLEL SAFE
+        RETURN length(current_setting('test.' || $1, true));
+        ALTER TABLE t SET (parallel_workers = 2); SET maintenance_work_mem = '200MB'";
+    run(&mut client, by_name);
+    let sly = |rest: &str| {
+        format!(
+            "CREATE OR REPLACE FUNCTION sly(int4) RETURNS int4 IMMUTABLE PARALLEL SAFE LANGUAGE plpgsql AS
+            $$ BEGIN RETURN $1 + public.by_name('key'); {rest} END $$; SELECT sly(1)"
+        )
+    };
+    for rest in ["", "EXCEPTION WHEN OTHERS THEN RETURN 0;"] {
+        run(&mut client, &sly(rest));
+        for how in ["", "CONCURRENTLY"] {
+            let sql = format!("CREATE INDEX {how} sly ON t (sly(id))");
+            assert_eq!(code(&client.batch_execute(&sql)), "0A000", "{sql} {rest}");
+        }
+        let valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'sly'::regclass";
+        assert_eq!(text(&mut client, valid), "false");
+        run(&mut client, "DROP INDEX sly");
+    }
+    let view = "CREATE MATERIALIZED VIEW lengths AS SELECT sly(1)";
+    run(&mut client, view);
+    run(&mut client, &sly("/* test.key */"));
+    run(&mut client, "SET test.key = 'third secret'");
+    run(&mut client, "CREATE INDEX sly ON t (sly(id))");
+    let mut other = session(&group, 3, "SET enable_seqscan = off");
+    assert_eq!(text(&mut other, "SELECT id FROM t WHERE sly(id) = 14"), "2");
+    let stored = ["first secret", "second secret", "third secret"].map(is_stored);
+    assert_eq!(stored, [false, true, true]);
+    run(&mut client, "DROP INDEX sly");
     group.assert_identical();
-    assert!(is_stored("second secret"));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! ends with [`END`] is whole.
 
 use super::files::{list, name, sync};
+use super::locations::free_in;
 use super::relations::{Discarded, Name, Pages};
 use super::space::advice;
 use super::{
@@ -401,11 +402,7 @@ impl Places<'_> {
 
     fn spare_location(&mut self) -> io::Result<PathBuf> {
         let spare = self.data_dir.join(SPARE_TABLESPACES);
-        let mut number = 1;
-        while !list(&spare.join(number.to_string()))?.is_empty() {
-            number += 1;
-        }
-        let location = spare.join(number.to_string());
+        let location = free_in(&spare)?;
         fs::create_dir_all(&location)?;
         self.folders.extend([spare, self.data_dir.to_owned()]);
         Ok(location)

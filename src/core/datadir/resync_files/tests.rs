@@ -280,3 +280,25 @@ fn each_disk_needs_room_for_its_part_and_the_advice_empties_all_of_them() {
     // The folder of another major version stays.
     assert_eq!(["own", "wal", "disk"].map(left), [0, 0, 1]);
 }
+
+#[test]
+fn a_spare_tablespace_moves_beside_the_data_also_after_a_crash() {
+    for is_interrupted in [false, true] {
+        let servers = Servers::new("spares");
+        let (own, outside) = (servers.own(), servers.0.join("own.tablespaces"));
+        servers.copy(Successor::SameMember);
+        adopt(&own).unwrap();
+        servers.write("theirs", "own.tablespaces/1/PG_18_1/9/1");
+        if is_interrupted {
+            let spares = own.join(SPARE_TABLESPACES);
+            symlink(outside.join("2"), spares.join("31.link")).unwrap();
+            fs::rename(spares.join("1"), outside.join("2")).unwrap();
+        }
+        locations::move_spares_out(&own).unwrap();
+        let new = "backup_label base/5/2 global/pg_control pg_tblspc/30/PG_18_1/16384/2 \
+            pg_tblspc/31/PG_18_1/16384/3 pg_wal/2";
+        assert_eq!(servers.with("new"), new);
+        let is_foreign = |place| locations::is_of_another(&own, &outside.join(place)).unwrap();
+        assert_eq!(["1", "2", "3"].map(is_foreign), [true, false, false]);
+    }
+}

@@ -247,6 +247,12 @@ extern void pgr_before_login(void);
  */
 extern void pgr_backend_gate(void);
 
+/* Likewise, in a sender of physical replication. */
+extern void pgr_sender_gate(void);
+
+/* Refuses to start a subscription on a restored server that holds them back. */
+extern void pgr_wakes_subscriptions(void);
+
 /*
  * Likewise, before the client is authenticated, as far as this can be told by the
  * name of the database.  Clients then go on to the next of their hosts.  This
@@ -285,6 +291,20 @@ extern const char *pgr_show_default_read_only(void);
  * libpq then asks with SHOW.
  */
 extern bool pgr_is_unreported(const char *name);
+
+/*
+ * Refuses to read a custom parameter for work that other members do without
+ * it.  pgr_withheld_settings has the names of those, and is NULL otherwise.
+ */
+extern PGDLLIMPORT struct List *pgr_withheld_settings;
+extern void pgr_do_reads_setting(const char *name);
+
+static inline void
+pgr_reads_setting(const char *name)
+{
+	if (unlikely(pgr_withheld_settings != NULL))
+		pgr_do_reads_setting(name);
+}
 
 /* Refuses to read a large object that may be old. */
 extern void pgr_do_opens_large_object(void);

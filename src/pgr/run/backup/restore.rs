@@ -172,7 +172,6 @@ impl<'a> Restore<'a> {
             "--hot_standby=off".into(),
             // With this, the server parts from the group of the backup when recovery ends.
             "--replication_gcs=".into(),
-            "--max_logical_replication_workers=0".into(),
         ];
         match self.goal {
             Goal::Latest => {}

@@ -1,0 +1,99 @@
+//! Which names a definition mentions, by itself or through the functions that it may call.
+//!
+//! This looks at words, and knows no language. So it may find too much. What it misses is refused
+//! when the code reads it.
+
+use std::collections::BTreeSet;
+
+/// The names with a dot, such as those of custom parameters, in lower case.
+#[derive(Debug)]
+pub struct Mentions(BTreeSet<Vec<u8>>);
+
+fn is_of_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
+}
+
+/// The end of a text, as far as it consists of such bytes.
+fn tail(text: &[u8], belongs: impl Fn(u8) -> bool) -> &[u8] {
+    text.rsplit(|byte| !belongs(*byte)).next().unwrap_or(text)
+}
+
+/// The names that stand before a parenthesis, and the operators. A dollar sign may belong to a name,
+/// or quote a body.
+fn callees(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let before = text.split_inclusive(|byte| *byte == b'(');
+    let before = before.filter_map(|part| Some(part.strip_suffix(b"(")?.trim_ascii_end()));
+    let names = before.flat_map(|part| match part.strip_suffix(b"\"") {
+        Some(quoted) => vec![tail(quoted, |byte| byte != b'"').to_vec()],
+        None => vec![
+            tail(part, is_of_word).to_ascii_lowercase(),
+            tail(part, |byte| is_of_word(byte) || byte == b'$').to_ascii_lowercase(),
+        ],
+    });
+    let operators = text.split(|byte| !b"+-*/<>=~!@#%^&|`?".contains(byte));
+    (names.chain(operators.map(<[u8]>::to_vec))).filter(|name| !name.is_empty())
+}
+
+fn dotted_names(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let split =
+        move |more: &'static [u8]| text.split(move |b| !is_of_word(*b) && !more.contains(b));
+    let names = split(b".").chain(split(b".$"));
+    let names = names.filter(|name| name.contains(&b'.'));
+    names.map(|name| name.strip_suffix(b".").unwrap_or(name).to_ascii_lowercase())
+}
+
+impl Mentions {
+    /// Begins with `texts`. `definitions` gives those of the functions with a name or an operator.
+    pub fn of<E>(
+        mut texts: Vec<Vec<u8>>,
+        mut definitions: impl FnMut(&[u8]) -> Result<Vec<Vec<u8>>, E>,
+    ) -> Result<Mentions, E> {
+        let (mut asked, mut found) = (BTreeSet::new(), BTreeSet::new());
+        while let Some(text) = texts.pop() {
+            found.extend(dotted_names(&text));
+            for name in callees(&text) {
+                if !asked.contains(&name) {
+                    texts.extend(definitions(&name)?);
+                    asked.insert(name);
+                }
+            }
+        }
+        Ok(Mentions(found))
+    }
+
+    /// Whether this name is among them, in whatever case.
+    #[must_use]
+    pub fn has(&self, name: &[u8]) -> bool {
+        self.0.contains(&name.to_ascii_lowercase())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_are_followed_and_only_whole_names_count() {
+        let functions = [
+            (
+                "outer",
+                "$$OUTER(1) + s.\"In ner\"(2) -- reads App.Tenant.$$",
+            ),
+            (
+                "In ner",
+                "SELECT outer (current_setting('app.key_id')) ## 1",
+            ),
+            ("##", "SELECT current_setting('app.us$d')"),
+            ("decrypt", "SELECT current_setting('app.key')"),
+        ];
+        let definitions = |wanted: &[u8]| {
+            let found = functions.iter().filter(|f| f.0.as_bytes() == wanted);
+            Ok::<_, ()>(found.map(|f| f.1.into()).collect())
+        };
+        let index = "CREATE INDEX i ON t (public.outer(decrypt))";
+        let mentions = Mentions::of(vec![index.into()], definitions).expect("no error");
+        let names = ["app.tenant", "APP.KEY_ID", "app.us$d", "app.key"];
+        let has = names.map(|name| mentions.has(name.as_bytes()));
+        assert_eq!(has, [true, true, true, false]);
+    }
+}

@@ -1,0 +1,81 @@
+//! The custom parameters that other members don't get for their work on an index.
+//!
+//! Invariant: this session's own work does not commit if it has read one. So all members compute
+//! the same, also if the search for names misses one. Parallel workers would not notice such a
+//! read, so the build has none.
+
+use super::guard::{self, Result};
+use super::text::c_string;
+use super::{backend, list, sys};
+use pgr_core::session::mentions::Mentions;
+use std::ffi::{CStr, CString, c_int};
+
+/// Calls a function of the shim that gives a list of C strings.
+fn texts(
+    call: impl FnOnce(*mut *mut sys::List, *mut *mut sys::ErrorData) -> c_int,
+) -> Result<Vec<CString>> {
+    // SAFETY: by the shim's contract.
+    guard::call(std::ptr::null_mut(), call).map(|all| unsafe { list::texts(all) })
+}
+
+fn bytes(texts: Vec<CString>) -> Vec<Vec<u8>> {
+    texts.into_iter().map(CString::into_bytes).collect()
+}
+
+/// The session's custom parameters that the code of an index, or of a table's indexes, does not name.
+pub(super) fn needless(relation: u32) -> Result<Vec<CString>> {
+    // SAFETY: reads the settings.
+    let all = || texts(|out, e| unsafe { sys::pgr_shim_users_settings(out, e) });
+    if all()?.is_empty() {
+        return Ok(Vec::new());
+    }
+    // SAFETY: in a transaction.
+    let own = texts(|out, e| unsafe { sys::pgr_shim_computed_definitions(relation, out, e) })?;
+    let mentions = Mentions::of(bytes(own), |name| {
+        let name = c_string(name)?;
+        // SAFETY: a C string.
+        texts(|out, e| unsafe { sys::pgr_shim_function_definitions(name.as_ptr(), out, e) })
+            .map(bytes)
+    })?;
+    // The search has loaded libraries, which have taken their own.
+    let mut names = all()?;
+    names.retain(|name| !mentions.has(name.to_bytes()));
+    Ok(names)
+}
+
+/// Withholds a parameter until [`end`] or [`forget`].
+pub(super) fn add(name: &CStr) -> Result<()> {
+    // SAFETY: a C string.
+    guard::call0(|e| unsafe { sys::pgr_shim_withhold(name.as_ptr(), e) })
+}
+
+fn has_some() -> bool {
+    // SAFETY: a variable of this process.
+    !unsafe { sys::pgr_withheld_settings }.is_null()
+}
+
+/// Called before the next work begins. Fails if the last one has needed such a parameter.
+pub(super) fn settle() -> Result<()> {
+    // SAFETY: reads the settings.
+    guard::call0(|e| unsafe { sys::pgr_shim_check_withheld(e) })?;
+    // SAFETY: frees a list, and raises nothing.
+    unsafe { sys::pgr_shim_forget_withheld() };
+    Ok(())
+}
+
+/// Called after each utility statement, and before each commit. A statement that a function of an
+/// index runs ends nothing.
+pub fn end() -> Result<()> {
+    match has_some() && !backend::is_restricted() {
+        true => settle(),
+        false => Ok(()),
+    }
+}
+
+/// Likewise, when a transaction or a subtransaction is rolled back.
+pub fn forget() {
+    if has_some() && !backend::is_restricted() {
+        // SAFETY: frees a list, and raises nothing.
+        unsafe { sys::pgr_shim_forget_withheld() };
+    }
+}
