@@ -158,7 +158,7 @@ fn unknown_rights(why: &str) -> PgError {
     .hint("Connect to another member of the group.")
 }
 
-/// Like [`gate`], for a connection of physical replication. That has no database, but gets all data.
+/// Like [`gate`], for physical replication, which has no database but gets all data.
 pub fn sender_gate() -> Result<()> {
     if shmem::try_shared().is_none() || decoding::is_in_recovery() {
         return Ok(());

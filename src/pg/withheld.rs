@@ -22,7 +22,8 @@ fn bytes(texts: Vec<CString>) -> Vec<Vec<u8>> {
     texts.into_iter().map(CString::into_bytes).collect()
 }
 
-/// The session's custom parameters that the code of an index, or of a table's indexes, does not name.
+/// The session's custom parameters that an index's code does not name. A table stands for all its
+/// indexes.
 pub(super) fn needless(relation: u32) -> Result<Vec<CString>> {
     // SAFETY: reads the settings.
     let all = || texts(|out, e| unsafe { sys::pgr_shim_users_settings(out, e) });

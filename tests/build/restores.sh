@@ -97,6 +97,7 @@ check "its stanza is not" former
 latest() { restores next '1 2 3' && halt copy; }
 check "the new name has all rows" latest
 
+declares "$place/new.log" Resync
 with_tablespace() {
 	run 'mkdir space' && serve spaced 1 '--group spaced --form' &&
 		live "CREATE TABLESPACE space LOCATION '$place/space'; CREATE TABLE far () TABLESPACE space" &&

@@ -108,7 +108,7 @@ fn connection_strings_mean_what_they_mean_to_psql() {
 #[test]
 fn status_fails_while_a_member_is_away() {
     let group = group("pgr-status", 2, "");
-    let url = group.servers[0].url("postgres");
+    let url = all_servers(&group, "postgres");
     let status = |arguments: &[&str]| pgr(&group, &[&["status"], arguments].concat(), &[]);
     wait_for(TIMEOUT, || status(&[&url]).0.then_some(())).expect("all are sound");
     let json = status(&["--json", &url]).1;

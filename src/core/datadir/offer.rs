@@ -115,8 +115,8 @@ fn records(rules: &[u8]) -> Vec<Vec<u8>> {
     records
 }
 
-/// A server keeps its own rules for the Unix socket only if the provider has none, because `pgr run`
-/// needs that way in.
+/// A server keeps its own rules for the Unix socket only if the provider has none, because
+/// `pgr run` needs that way in.
 fn merged_rules(own: &[u8], offered: &[u8]) -> Vec<u8> {
     let is_local = |record: &Vec<u8>| {
         let kind = record

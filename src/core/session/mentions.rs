@@ -18,8 +18,8 @@ fn tail(text: &[u8], belongs: impl Fn(u8) -> bool) -> &[u8] {
     text.rsplit(|byte| !belongs(*byte)).next().unwrap_or(text)
 }
 
-/// The names that stand before a parenthesis, and the operators. A dollar sign may belong to a name,
-/// or quote a body.
+/// The names that stand before a parenthesis, and the operators. A dollar sign may belong to a
+/// name, or quote a body.
 fn callees(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let before = text.split_inclusive(|byte| *byte == b'(');
     let before = before.filter_map(|part| Some(part.strip_suffix(b"(")?.trim_ascii_end()));

@@ -5,7 +5,7 @@
 use crate::pg::guard::Result;
 use crate::pg::query;
 
-/// See [`query::first_of`].
+/// See [`query::first_bytes`].
 pub(super) fn first(sql: &str, table: Option<u32>) -> Result<Option<String>> {
     let answer = query::first_bytes(&bytes(sql), table)?;
     Ok(answer.map(|answer| answer.to_bytes().iter().copied().map(char::from).collect()))

@@ -9,8 +9,8 @@ use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 /// Moves the tablespaces that a copy has put into the data directory to a folder beside it, because
-/// pgBackRest refuses them inside. They stay if that folder can't be had on the same mount. No other
-/// process of the server runs.
+/// pgBackRest refuses them inside. They stay if that folder can't be had on the same mount. No
+/// other process of the server runs.
 ///
 /// The new link is made first, under another name, so a later call can finish the work.
 pub fn move_spares_out(data_dir: &Path) -> io::Result<()> {
