@@ -93,3 +93,22 @@ fn an_empty_server_takes_the_rules_and_the_parameters_of_its_provider() {
     let shown: String = query_one(&server, "app", shown).expect("settings");
     assert_eq!(shown, "Asia/Tokyo off 5MB");
 }
+
+#[test]
+fn an_empty_server_takes_the_rules_for_the_socket_while_the_group_has_rules() {
+    let mut group = group("sound-socket", 1, "CREATE ROLE intern LOGIN");
+    let rules = group.servers[0].data.join("pg_hba.conf");
+    let old = fs::read_to_string(&rules).expect("rules");
+    fs::write(&rules, format!("local all intern reject\n{old}")).expect("write");
+    group.execute(
+        1,
+        "ALTER SYSTEM SET pg_hba = 'host all,replication all all trust' FOR GROUP",
+    );
+    let server = empty_server(&mut group, "");
+    group.start_quietly(2);
+    group.await_online(2);
+    let folder: String = query_one(&server, "app", "SHOW unix_socket_directories").expect("SHOW");
+    let url = format!("host={folder} port={} dbname=app user=intern", server.port);
+    let refusal = postgres::Client::connect(&url, postgres::NoTls).err();
+    assert!(format!("{refusal:?}").contains("rejects"), "{refusal:?}");
+}

@@ -11,8 +11,8 @@ use std::{fs, io};
 /// The configuration in a provider's own files. That of the group comes with the data.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Offer {
-    /// Its `pg_hba.conf`; `None` if the group's rules decide.
-    pub hba: Option<Vec<u8>>,
+    /// Its `pg_hba.conf`. Its rules for the Unix socket also count while the group has rules.
+    pub hba: Vec<u8>,
     /// Its `pg_ident.conf`.
     pub ident: Vec<u8>,
     /// Names and values of the parameters in which members must agree.
@@ -57,21 +57,16 @@ impl Offer {
 
     /// Changes a newcomer's files. That can be repeated.
     pub fn install(&self, files: Files<'_>) -> io::Result<()> {
-        let rules = [
-            ("pg_hba.conf", self.hba.as_ref()),
-            ("pg_ident.conf", Some(&self.ident)),
-        ];
+        let rules = [("pg_hba.conf", &self.hba), ("pg_ident.conf", &self.ident)];
         for (name, rules) in rules {
-            if let Some(number) = rules.and_then(|rules| line_with_file(rules)) {
+            if let Some(number) = line_with_file(rules) {
                 return Err(io::Error::other(format!(
                     "line {number} of the provider's {name} refers to another file; \
                      write its content into that line's place, or add this member with pgr join"
                 )));
             }
         }
-        if let Some(hba) = &self.hba {
-            edit(files.hba, |own| merged_rules(own, hba))?;
-        }
+        edit(files.hba, |own| merged_rules(own, &self.hba))?;
         edit(files.ident, |own| merged_maps(own, &self.ident))?;
         edit(files.settings, |own| self.merged_settings(own))
     }
@@ -164,7 +159,7 @@ mod tests {
     #[test]
     fn a_newcomer_keeps_its_size_and_takes_the_rest() {
         let mut offer = Offer {
-            hba: Some(b"local all \\\r\n all trust\r\nhost all intern all reject".into()),
+            hba: b"local all \\\r\n all trust\r\nhost all intern all reject".into(),
             ident: b"pgr root all\nstaff alice app\n".into(),
             ..Offer::default()
         };
@@ -190,7 +185,7 @@ mod tests {
         ];
         assert_eq!(installed(&offer, own).unwrap(), wanted);
         assert_eq!(installed(&offer, wanted).unwrap(), wanted);
-        offer.hba = Some(b"host all intern all reject".into());
+        offer.hba = b"host all intern all reject".into();
         let with_socket = "local all all peer\nhost all intern all reject\n";
         assert_eq!(installed(&offer, own).unwrap()[1], with_socket);
     }
@@ -198,7 +193,7 @@ mod tests {
     #[test]
     fn rules_that_need_another_file_are_refused() {
         let offer = Offer {
-            hba: Some(b"# a comment\nhost all @interns all reject\n".into()),
+            hba: b"# a comment\nhost all @interns all reject\n".into(),
             ..Offer::default()
         };
         let refusal = installed(&offer, [""; 3]).unwrap_err().to_string();

@@ -3,7 +3,7 @@
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
 use crate::pg::{configuration, guc, query, shmem, transaction};
-use pgr_core::datadir::configuration::{FOLDER, File};
+use pgr_core::datadir::configuration::FOLDER;
 use pgr_core::datadir::offer::{Files, Offer};
 use pgr_core::datadir::resync_files;
 use std::path::Path;
@@ -37,8 +37,7 @@ pub(super) fn make() -> Result<Offer> {
 fn rules() -> io::Result<Offer> {
     let [_, hba, ident] = guc::files();
     let mut offer = Offer::default();
-    let has_group_rules = !File::Hba.read(Path::new(shmem::DATA_DIR))?.is_empty();
-    offer.hba = (!has_group_rules).then(|| fs::read(hba)).transpose()?;
+    offer.hba = fs::read(hba)?;
     offer.ident = pgr_core::datadir::missing::found(fs::read(ident))?.unwrap_or_default();
     Ok(offer)
 }
