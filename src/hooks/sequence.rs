@@ -3,6 +3,7 @@
 use crate::pg::guard::boundary;
 use crate::pg::relation::Handle;
 use crate::pg::sys;
+use crate::process::membership;
 use crate::worker::{ahead, sequence};
 use pgr_core::sequence::State;
 
@@ -49,5 +50,7 @@ unsafe extern "C" fn pgr_do_show_sequence(rel: sys::Relation, last: &mut i64, ca
     // SAFETY: the sequence is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
     boundary(crate::utility::classify::stale_reads::check_outside_executor);
-    replace(boundary(|| sequence::shown(rel)), last, called);
+    if membership::enabled() {
+        replace(boundary(|| sequence::shown(rel)), last, called);
+    }
 }

@@ -10,7 +10,12 @@ const INIT: &str = "CREATE TABLE t AS SELECT 1 AS v; SELECT lo_from_bytea(4711, 
     CREATE SEQUENCE s; GRANT SELECT ON s TO PUBLIC;
     CREATE ROLE clerk LOGIN REPLICATION; CREATE ROLE watcher LOGIN IN ROLE pg_monitor;
     GRANT SELECT ON t TO PUBLIC; GRANT SELECT ON LARGE OBJECT 4711 TO PUBLIC";
-const READS: [&str; 3] = ["TABLE t", "COPY t TO STDOUT", "SELECT lo_get(4711)"];
+const READS: [&str; 4] = [
+    "TABLE t",
+    "COPY t TO STDOUT",
+    "SELECT lo_get(4711)",
+    "TABLE pg_sequences",
+];
 const EVENTUAL: &str = "SET replication_consistency = eventual";
 
 fn log_in(server: &Server, more: &str) -> Result<Client, postgres::Error> {
@@ -31,7 +36,7 @@ fn only_administrators_see_old_data(server: &Server, mut clerk: Client) {
         for sql in READS {
             assert_closed(admin.batch_execute(sql), sql);
         }
-        let reads = format!("{EVENTUAL}; TABLE t; SELECT lo_get(4711)");
+        let reads = format!("{EVENTUAL}; TABLE t; SELECT lo_get(4711); TABLE pg_sequences");
         for sql in reads.split("; ") {
             admin.batch_execute(sql).expect(sql);
         }
@@ -85,10 +90,9 @@ fn a_former_member_is_closed_until_it_is_made_independent() {
 fn a_member_that_is_cut_off_serves_others_only_if_its_configuration_says_so() {
     let group = group("outsiders-alone", 2, INIT);
     let first = &group.servers[0];
-    let mut clerk = log_in(first, "user=clerk").expect("a login");
+    let clerk = log_in(first, "user=clerk").expect("a login");
     group.servers[1].kill().expect("kill");
     await_state(first, "no_quorum");
-    assert_closed(clerk.batch_execute("TABLE pg_sequences"), "a sequence");
     only_administrators_see_old_data(first, clerk);
 
     (first.configure("replication_consistency = eventual\n")).expect("configure");

@@ -19,11 +19,11 @@ pgr_reads_sequence(char relkind)
 	return unlikely(relkind == RELKIND_SEQUENCE) && pgr_replicated();
 }
 
-/* Corrects a copy of the state of a sequence.  May wait for the group. */
+/* Corrects a copy of the state of a sequence, or refuses one that may be old.  May wait for the group. */
 static inline void
 pgr_show_sequence(Relation seqrel, int64 *last_value, bool *is_called)
 {
-	if (pgr_replicated() && RelationIsPermanent(seqrel))
+	if (pgr_helper_slots() != 0 && RelationIsPermanent(seqrel))
 		pgr_do_show_sequence(seqrel, last_value, is_called);
 }
 
