@@ -18,6 +18,11 @@ extern "C" fn pgr_do_rebuilds(index: u32) {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_validates_index(index: u32) {
+    boundary(|| crate::pg::withheld::resume(index));
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_await_maintenance_workers() {
     boundary(everywhere::await_maintenance_workers);
 }

@@ -48,15 +48,16 @@ impl Settings {
         let (mut all, custom) = (std::ptr::null_mut(), purpose.runs_foreign_code()?);
         withheld::settle()?;
         let needless = custom.then(|| withheld::needless(relation)).transpose()?;
+        let needless = needless.unwrap_or_default();
         // SAFETY: writes to a live local.
         guard::call0(|e| unsafe { sys::pgr_shim_settings(privileged, custom, &raw mut all, e) })?;
         let mut settings = Settings::default();
         // SAFETY: the shim returns a list of C strings.
         (unsafe { list::texts(all) }.iter()).for_each(|assignment| settings.add(assignment));
-        for name in needless.unwrap_or_default() {
+        for name in &needless {
             settings.0.remove(name.to_bytes());
-            withheld::add(&name)?;
         }
+        withheld::begin(relation, &needless)?;
         Ok(settings)
     }
 

@@ -7,8 +7,14 @@
 use super::guard::{self, Result};
 use super::text::c_string;
 use super::{backend, list, sys};
-use pgr_core::session::mentions::Mentions;
-use std::ffi::{CStr, CString, c_int};
+use pgr_core::session::mentions::{Kind, Mentions};
+use std::cell::Cell;
+use std::ffi::{CString, c_int};
+
+thread_local! {
+    /// Whether the current statement has withheld any, also in an earlier transaction.
+    static HAS_WITHHELD: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Calls a function of the shim that gives a list of C strings.
 fn texts(
@@ -32,11 +38,14 @@ pub(super) fn needless(relation: u32) -> Result<Vec<CString>> {
     }
     // SAFETY: in a transaction.
     let own = texts(|out, e| unsafe { sys::pgr_shim_computed_definitions(relation, out, e) })?;
-    let mentions = Mentions::of(bytes(own), |name| {
+    let mentions = Mentions::of(bytes(own), |kind, name| {
         let name = c_string(name)?;
+        let look_up = match kind {
+            Kind::Function => sys::pgr_shim_function_definitions,
+            Kind::Type => sys::pgr_shim_type_definitions,
+        };
         // SAFETY: a C string.
-        texts(|out, e| unsafe { sys::pgr_shim_function_definitions(name.as_ptr(), out, e) })
-            .map(bytes)
+        texts(|out, e| unsafe { look_up(name.as_ptr(), out, e) }).map(bytes)
     })?;
     // The search has loaded libraries, which have taken their own.
     let mut names = all()?;
@@ -44,10 +53,27 @@ pub(super) fn needless(relation: u32) -> Result<Vec<CString>> {
     Ok(names)
 }
 
-/// Withholds a parameter until [`end`] or [`forget`].
-pub(super) fn add(name: &CStr) -> Result<()> {
-    // SAFETY: a C string.
-    guard::call0(|e| unsafe { sys::pgr_shim_withhold(name.as_ptr(), e) })
+/// Withholds them until [`end`] or [`forget`].
+pub(super) fn begin(relation: u32, names: &[CString]) -> Result<()> {
+    for name in names {
+        HAS_WITHHELD.set(true);
+        // SAFETY: a C string.
+        guard::call0(|e| unsafe { sys::pgr_shim_withhold(name.as_ptr(), e) })?;
+    }
+    if has_some() {
+        // SAFETY: in a transaction.
+        guard::call0(|e| unsafe { sys::pgr_shim_fold_constants(relation, e) })?;
+    }
+    Ok(())
+}
+
+/// Called when a concurrent build computes again, in a later transaction.
+pub fn resume(index: u32) -> Result<()> {
+    if HAS_WITHHELD.get() {
+        settle()?;
+        begin(index, &needless(index)?)?;
+    }
+    Ok(())
 }
 
 fn has_some() -> bool {
@@ -64,8 +90,7 @@ pub(super) fn settle() -> Result<()> {
     Ok(())
 }
 
-/// Called after each utility statement, and before each commit. A statement that a function of an
-/// index runs ends nothing.
+/// Called before each commit. What a function of an index runs ends nothing.
 pub fn end() -> Result<()> {
     match has_some() && !backend::is_restricted() {
         true => settle(),
@@ -73,9 +98,15 @@ pub fn end() -> Result<()> {
     }
 }
 
-/// Likewise, when a transaction or a subtransaction is rolled back.
+/// Called after each utility statement.
+pub fn end_statement() -> Result<()> {
+    end().map(|()| forget())
+}
+
+/// Called when a transaction or a subtransaction is rolled back.
 pub fn forget() {
-    if has_some() && !backend::is_restricted() {
+    if HAS_WITHHELD.get() && !backend::is_restricted() {
+        HAS_WITHHELD.set(false);
         // SAFETY: frees a list, and raises nothing.
         unsafe { sys::pgr_shim_forget_withheld() };
     }

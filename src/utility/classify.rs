@@ -121,7 +121,7 @@ unsafe extern "C" fn process_utility(
             group_xid::after_write()
         }),
     }
-    boundary(withheld::end);
+    boundary(withheld::end_statement);
 }
 
 /// Checks a statement. Returns `None` if the statement is already completed.

@@ -1,4 +1,4 @@
-//! Which names a definition mentions, by itself or through the functions that it may call.
+//! Which names a definition mentions, by itself or through the functions and types that it uses.
 //!
 //! This looks at words, and knows no language. So it may find too much. What it misses is refused
 //! when the code reads it.
@@ -8,6 +8,15 @@ use std::collections::BTreeSet;
 /// The names with a dot, such as those of custom parameters, in lower case.
 #[derive(Debug)]
 pub struct Mentions(BTreeSet<Vec<u8>>);
+
+/// What a name may stand for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    /// Also an operator or an aggregate.
+    Function,
+    /// Also a table or a view, which have a type of their name.
+    Type,
+}
 
 fn is_of_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
@@ -34,6 +43,15 @@ fn callees(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     (names.chain(operators.map(<[u8]>::to_vec))).filter(|name| !name.is_empty())
 }
 
+/// All words, and all that may be a name in quotes.
+fn words(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let plain = text.split(|byte| !is_of_word(*byte));
+    let with_dollars = text.split(|byte| !is_of_word(*byte) && *byte != b'$');
+    let quoted = text.split(|byte| *byte == b'"').map(<[u8]>::to_vec);
+    let all = (plain.chain(with_dollars).map(<[u8]>::to_ascii_lowercase)).chain(quoted);
+    all.filter(|word| !word.is_empty())
+}
+
 fn dotted_names(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let split =
         move |more: &'static [u8]| text.split(move |b| !is_of_word(*b) && !more.contains(b));
@@ -43,18 +61,19 @@ fn dotted_names(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 impl Mentions {
-    /// Begins with `texts`. `definitions` gives those of the functions with a name or an operator.
+    /// Begins with `texts`. `definitions` gives those of the objects with a name.
     pub fn of<E>(
         mut texts: Vec<Vec<u8>>,
-        mut definitions: impl FnMut(&[u8]) -> Result<Vec<Vec<u8>>, E>,
+        mut definitions: impl FnMut(Kind, &[u8]) -> Result<Vec<Vec<u8>>, E>,
     ) -> Result<Mentions, E> {
         let (mut asked, mut found) = (BTreeSet::new(), BTreeSet::new());
         while let Some(text) = texts.pop() {
             found.extend(dotted_names(&text));
-            for name in callees(&text) {
-                if !asked.contains(&name) {
-                    texts.extend(definitions(&name)?);
-                    asked.insert(name);
+            let functions = callees(&text).map(|name| (Kind::Function, name));
+            for object in functions.chain(words(&text).map(|name| (Kind::Type, name))) {
+                if !asked.contains(&object) {
+                    texts.extend(definitions(object.0, &object.1)?);
+                    asked.insert(object);
                 }
             }
         }
@@ -86,14 +105,19 @@ mod tests {
             ("##", "SELECT current_setting('app.us$d')"),
             ("decrypt", "SELECT current_setting('app.key')"),
         ];
-        let definitions = |wanted: &[u8]| {
-            let found = functions.iter().filter(|f| f.0.as_bytes() == wanted);
+        let types = [("code", "\"Odd one\""), ("Odd one", "app.odd, code")];
+        let definitions = |kind, wanted: &[u8]| {
+            let all = match kind {
+                Kind::Function => &functions[..],
+                Kind::Type => &types,
+            };
+            let found = all.iter().filter(|f| f.0.as_bytes() == wanted);
             Ok::<_, ()>(found.map(|f| f.1.into()).collect())
         };
-        let index = "CREATE INDEX i ON t (public.outer(decrypt))";
+        let index = "public.outer(decrypt)::CODE";
         let mentions = Mentions::of(vec![index.into()], definitions).expect("no error");
-        let names = ["app.tenant", "APP.KEY_ID", "app.us$d", "app.key"];
+        let names = ["app.tenant", "APP.KEY_ID", "app.us$d", "app.odd", "app.key"];
         let has = names.map(|name| mentions.has(name.as_bytes()));
-        assert_eq!(has, [true, true, true, false]);
+        assert_eq!(has, [true, true, true, true, false]);
     }
 }

@@ -740,10 +740,14 @@ extern int	pgr_shim_origin_row_name(Relation catalog, HeapTuple row, const char 
 extern int	pgr_shim_origin_create(const char *name, ErrorData **edata);
 extern int	pgr_shim_origin_drop(const char *name, ErrorData **edata);
 
-/* shim_withheld.c */
-extern int	pgr_shim_users_settings(List **out, ErrorData **edata);
+/* shim_mentions.c */
 extern int	pgr_shim_computed_definitions(Oid relation, List **out, ErrorData **edata);
 extern int	pgr_shim_function_definitions(const char *name, List **out, ErrorData **edata);
+extern int	pgr_shim_type_definitions(const char *name, List **out, ErrorData **edata);
+extern int	pgr_shim_fold_constants(Oid relation, ErrorData **edata);
+
+/* shim_withheld.c */
+extern int	pgr_shim_users_settings(List **out, ErrorData **edata);
 extern int	pgr_shim_withhold(const char *name, ErrorData **edata);
 extern int	pgr_shim_check_withheld(ErrorData **edata);
 extern void pgr_shim_forget_withheld(void);
@@ -1110,6 +1114,8 @@ typedef struct PgrEndRecord
 	TimestampTz first_time;		/* of the first GID that it commits */
 	bool		is_beside_order;
 	bool		is_in_order;	/* its time is that of the group */
+	bool		may_lag;		/* its member may have lacked earlier commits */
+	XLogRecPtr	place;
 } PgrEndRecord;
 
 extern bool pgr_shim_is_recovery_paused(void);

@@ -292,6 +292,68 @@ fn a_custom_parameter_travels_only_where_code_may_read_it() {
 }
 
 #[test]
+fn an_index_reads_a_custom_parameter_through_any_object() {
+    let init = "CREATE TABLE t AS SELECT 1 id; CREATE ROLE clerk;
+        CREATE FUNCTION key() RETURNS int4 STABLE RETURN length(current_setting('test.key'));
+        CREATE DOMAIN base AS int4 CHECK (VALUE < length(current_setting('test.key')));
+        CREATE DOMAIN \"Small one\" AS base; CREATE TYPE pair AS (a \"Small one\"[]);
+        CREATE VIEW inner_view AS SELECT key(); CREATE VIEW outer_view AS TABLE inner_view;
+        CREATE TABLE guarded AS SELECT 1 v; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY p ON guarded USING (v < key()); GRANT SELECT ON guarded, outer_view TO clerk;
+        CREATE FUNCTION step(int4, int4) RETURNS int4 RETURN key();
+        CREATE AGGREGATE folded(int4) (sfunc = step, stype = int4, initcond = 0);
+        CREATE TYPE box2 AS (v int4); CREATE FUNCTION boxed(int4) RETURNS box2 RETURN ROW(key())::box2;
+        CREATE CAST (int4 AS box2) WITH FUNCTION boxed(int4); ALTER TABLE t OWNER TO clerk";
+    let group = three("contexts-objects", init);
+    let mut client = session(&group, 2, "SET test.key = 'four'; SET test.other = 'x'");
+    for (body, wanted) in [
+        ("$1::public.\"Small one\"", 1),
+        ("(('({' || $1 || '})')::public.PAIR).a[1]", 1),
+        ("(TABLE public.outer_view)", 4),
+        ("(SELECT count(*) FROM public.guarded)", 1),
+        ("(SELECT public.folded(x) FROM (SELECT $1 x))", 4),
+        ("($1::public.box2).v", 4),
+    ] {
+        let function = format!(
+            "CREATE FUNCTION f(int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN {body}; END $$"
+        );
+        run(&mut client, &function);
+        run(&mut client, "CREATE INDEX i ON t (f(id))");
+        run(&mut client, "REINDEX INDEX CONCURRENTLY i");
+        let mut other = session(&group, 3, "SET enable_seqscan = off");
+        let found = format!("SELECT id FROM t WHERE f(id) = {wanted}");
+        assert_eq!(text(&mut other, &found), "1", "{body}");
+        run(&mut client, "DROP FUNCTION f CASCADE");
+    }
+    run(
+        &mut client,
+        "CREATE INDEX i ON t ((id::base)); DROP INDEX i",
+    );
+
+    // A computed name is refused, also in a constant call, and for a row that comes late.
+    let sly = "CREATE FUNCTION sly(int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+        IF $1 = 1 THEN RETURN 0; END IF; RETURN length(current_setting('test.' || 'key', true)); END $$;
+        CREATE INDEX i ON t ((id + sly(2)))";
+    group.execute(1, sly);
+    assert_eq!(code(&client.batch_execute("REINDEX INDEX i")), "0A000");
+    let slow = "DROP INDEX i; CREATE FUNCTION slow(int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+        WHILE $1 = 1 AND pg_backend_pid() = current_setting('pgr.builder', true)::int4 AND NOT public.has_two() LOOP
+            PERFORM pg_sleep(0.01); END LOOP; RETURN public.sly($1); END $$;
+        CREATE FUNCTION has_two() RETURNS bool RETURN EXISTS (SELECT FROM t WHERE id = 2);
+        SELECT set_config('pgr.builder', pg_backend_pid()::text, false)";
+    run(&mut client, slow);
+    let mut writer = group.client(2);
+    std::thread::scope(|scope| {
+        let build =
+            scope.spawn(|| client.batch_execute("CREATE INDEX CONCURRENTLY i ON t (slow(id))"));
+        crate::held::await_waiting(&group, 2, "PgSleep");
+        run(&mut writer, "INSERT INTO t VALUES (2)");
+        assert_eq!(code(&build.join().expect("the build")), "0A000");
+    });
+    run(&mut client, "DROP INDEX i");
+}
+
+#[test]
 fn sessions_hash_keys_alike_after_an_extension_has_added_a_hash_function() {
     let init =
         "CREATE EXTENSION ltree VERSION '1.2'; CREATE TABLE node (path ltree PRIMARY KEY, n int4);

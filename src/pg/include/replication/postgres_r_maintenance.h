@@ -28,6 +28,16 @@ pgr_rebuilds(Oid index)
 		pgr_do_rebuilds(index);
 }
 
+/* A concurrent build begins to add the rows that have come meanwhile. */
+extern void pgr_do_validates_index(Oid index);
+
+static inline void
+pgr_validates_index(Oid index)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_validates_index(index);
+}
+
 /* Waits until the other members have done what the last of these has begun. */
 extern void pgr_do_await_maintenance_workers(void);
 
