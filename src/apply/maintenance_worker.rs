@@ -3,7 +3,6 @@
 
 use super::postponed;
 use crate::capture::scope::{self, Scope};
-use crate::commands::start_stop::flush_all_wal;
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{self, Result};
 use crate::pg::{self, elog, heap, maintenance_worker, rebuild, shmem, sys, transaction};
@@ -122,7 +121,7 @@ pub(super) fn perform(work: Work) -> Result<()> {
         work,
         Work::Build { .. } | Work::Rebuild { .. } | Work::Discard { .. }
     ) {
-        flush_all_wal()?;
+        transaction::flush_all()?;
     }
     // An attempt that has failed is tidied up, and then made again.
     match work {

@@ -227,7 +227,7 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
     fill_sequences(&begun)?;
     adopt_group_xids(&begun)?;
     drop(stream);
-    start_stop::next_transaction()?;
+    transaction::next()?;
     copy_rows(&begun, remote).inspect_err(|_| {
         let warning = format!(
             "database \"{name}\" is an incomplete copy, and allows no connections: drop it before you try again"
@@ -235,8 +235,8 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
         elog::log(sys::WARNING, &warning);
     })?;
     let held = copy::open_database()?;
-    start_stop::next_transaction()?;
-    start_stop::flush_all_wal()?;
+    transaction::next()?;
+    transaction::flush_all()?;
     no_data::set(false)?;
     collations::survey_only()?;
     enter(&begun)?;
@@ -252,7 +252,7 @@ fn join_as_witness(remote: Remote, group: &str, database: u32) -> Result<()> {
         let message = "members of an earlier release can't work with a witness";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }
-    start_stop::flush_all_wal()?;
+    transaction::flush_all()?;
     no_data::set(true)?;
     enter(&begun)?;
     await_group()

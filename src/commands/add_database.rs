@@ -52,7 +52,7 @@ pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
     }
     for oid in wanted {
         // A visitor waits for all transactions of its database.
-        start_stop::next_transaction()?;
+        transaction::next()?;
         if oid == backend::database() {
             add_current()
         } else {
@@ -103,7 +103,7 @@ pub fn add_current() -> Result<()> {
     let _guard = MembershipGuard::take()?;
     local_objects::make_logged()?;
     system_views::create_all()?;
-    start_stop::next_transaction()?;
+    transaction::next()?;
     assert_eq!(
         starting::stage(),
         starting::StartStage::None,

@@ -5,12 +5,13 @@ use crate::member::{admission, backup, coordinator, site, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::{self, Tuple};
-use crate::pg::{backend, elog, guc, relation, shmem, sys};
+use crate::pg::{backend, elog, guc, relation, shmem, sys, transaction};
 use crate::process::starting::{self, StartStage, Starting};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, left};
 use pgr_core::datadir::database_list::List;
 use pgr_core::datadir::group_file::DIR;
+use pgr_core::datadir::join_signal;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId};
 use pgr_core::limits::GROUP_NAME_BYTES_MAX;
@@ -106,7 +107,7 @@ pub(super) fn start_group(database: u32, group: &str, others: Others) -> Result<
     }
     // The group begins with what this command has done so far. In addition, the session must not
     // keep a snapshot, because CREATE INDEX CONCURRENTLY would wait for it.
-    next_transaction()?;
+    transaction::next()?;
     Wait::on(sys::WAIT_EVENT_REPLICATION_START)
         .woken_by(Topic::Transactions)
         .woken_by(Topic::Group)
@@ -140,7 +141,7 @@ pub(super) fn close_for_start(database: u32) -> Result<Starting> {
     settle_sequences()?;
     starting.close()?;
     // The group's log doesn't contain what was committed without the group.
-    flush_all_wal()?;
+    transaction::flush_all()?;
     Ok(starting)
 }
 
@@ -177,19 +178,6 @@ pub(super) fn check_no_group() -> Result<()> {
     )
     .detail("A server belongs to one group.")
     .hint("ALTER DATABASE ... STOP REPLICATION ends its membership."))
-}
-
-/// Commits the transaction of a statement that can't run in a transaction block, and begins
-/// another.
-pub fn next_transaction() -> Result<()> {
-    // SAFETY: not in a transaction block; nothing of the transaction is used any more.
-    guard::call0(|e| unsafe { sys::pgr_shim_next_transaction(e) })
-}
-
-/// Flushes everything committed so far to disk.
-pub fn flush_all_wal() -> Result<()> {
-    // SAFETY: writes WAL.
-    guard::call0(|e| unsafe { sys::pgr_shim_flush_all_wal(e) })
 }
 
 /// Makes the tuple of each sequence exact, also after a crash and in a copy of this server. No
@@ -277,7 +265,8 @@ fn leave_unconfigured() -> Result<()> {
     let _guard = MembershipGuard::take()?;
     let others = rejoin::known(&Path::new(shmem::DATA_DIR).join(DIR));
     let was_alone = others.is_some_and(|others| others.is_empty());
-    if !was_alone || backup::check_snapshot().is_err() {
+    let is_copy = join_signal::is_unasked_snapshot(Path::new(shmem::DATA_DIR));
+    if !was_alone || is_copy.unwrap_or(true) {
         give_up_subscriptions()?;
     }
     left::leave(None).map_err(|e| {
@@ -331,8 +320,8 @@ enum Leaving {
 /// after it has left.
 fn give_up_subscriptions() -> Result<()> {
     (databases::all().into_iter()).try_for_each(subscription::give_up)?;
-    next_transaction()?;
-    flush_all_wal()
+    transaction::next()?;
+    transaction::flush_all()
 }
 
 fn leave(request: ToCoordinator, what: &str) -> Result<Leaving> {

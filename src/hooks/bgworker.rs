@@ -97,7 +97,7 @@ pub fn gate() -> Result<()> {
     // SAFETY: variables and state of this process.
     let (mine, client) = unsafe { (sys::MyDatabaseId, sys::pgr_shim_is_client()) };
     if client && !decoding::is_in_recovery() {
-        restored::disable_subscriptions()?;
+        restored::complete()?;
     }
     if shmem::try_shared().is_none() {
         return Ok(());

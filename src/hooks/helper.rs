@@ -32,6 +32,7 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
             Background::Inspector => member::resync::own_data::inspector(),
             Background::SnapshotKeeper => member::snapshot_keeper::main(),
             Background::TemplateCopier => member::template_copier::main(),
+            Background::RestoredIndexer => member::restored::indexer(),
             Background::SlotKeeper => member::failover::keeper::main(),
             Background::SlotCopier => member::failover::copier::main(),
             Background::DatabaseChecker

@@ -2,11 +2,11 @@
 //! `postgres_r_times.h` has the contracts.
 
 use crate::pg::guard::{PgError, Result, boundary, boundary_nofail};
-use crate::pg::rebuild::{self, Unfinished};
-use crate::pg::{backend, commit_gid, elog, guc, relation, shmem, sys};
+use crate::pg::{backend, commit_gid, elog, guc, rebuild, relation, shmem, sys};
 use crate::process::{databases, membership};
 use pgr_core::datadir::resync_files::locations::is_of_another;
 use pgr_core::ids::Gid;
+use pgr_core::shmem::clock::since_boot;
 use std::cell::Cell;
 use std::ffi::{CStr, CString, OsStr, c_char};
 use std::os::unix::ffi::OsStrExt as _;
@@ -16,12 +16,25 @@ use std::sync::atomic::Ordering::Relaxed;
 thread_local! {
     /// GID of the last commit record that recovery has applied.
     static APPLIED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
+    /// The place of the local transaction at which it has stopped, until that is known to be right.
+    static DOUBTED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_is_beside_order() -> bool {
     boundary_nofail(|| {
         databases::has_group() && (membership::is_member() || !backend::works_for_users())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_may_lag() -> bool {
+    boundary_nofail(|| {
+        let is_current = || {
+            let acknowledged = shmem::lock_state().fresh_from(since_boot());
+            acknowledged.is_some_and(|gid| gid <= shmem::order().shown())
+        };
+        databases::has_group() && !is_current()
     })
 }
 
@@ -100,22 +113,51 @@ fn passes_gid(wanted: Gid, next: Gid) -> Result<bool> {
 
 /// Called for a record whose time is after the target.
 fn passes_time(target: &sys::PgrRecoveryTarget, record: &sys::PgrEndRecord) -> Result<bool> {
-    let is_first_wanted = match target.is_inclusive {
-        true => record.first_time <= target.time,
-        false => record.first_time < target.time,
-    };
-    if is_first_wanted {
+    if is_wanted(target, record) {
         let [first, last] = [record.first_time, record.time].map(commit_gid::time_text);
         return Err(splits_commit(&format!("those from {first} to {last}")));
     }
-    if !record.is_in_order && !record.is_beside_order && applied() != Gid::ZERO {
-        elog::warn(
-            c"recovery stops at a transaction that was not replicated",
-            c"If this server was behind its replication group then, the replicated databases lack transactions from before the target.",
-            c"Use \"recovery_target_gid\" to recover the replicated databases exactly.",
-        )?;
+    if record.may_lag {
+        let news = "looking for the next replicated commit, to check that it is after the target";
+        elog::log(sys::LOG, news);
+        DOUBTED.set(Some(record.place));
     }
     Ok(!record.is_beside_order)
+}
+
+/// Whether the first transaction of a record is within a target that is a time.
+fn is_wanted(target: &sys::PgrRecoveryTarget, record: &sys::PgrEndRecord) -> bool {
+    match target.is_inclusive {
+        true => record.first_time <= target.time,
+        false => record.first_time < target.time,
+    }
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_doubts_stop() -> bool {
+    DOUBTED.get().is_some()
+}
+
+/// `next` is the first replicated commit after the stop, if WAL has one.
+#[unsafe(no_mangle)]
+extern "C" fn pgr_confirm_stop(target: &sys::PgrRecoveryTarget, next: Option<&sys::PgrEndRecord>) {
+    boundary(|| {
+        let place = DOUBTED.take().unwrap_or_default();
+        let detail = match next {
+            Some(next) if !is_wanted(target, next) => return Ok(()),
+            Some(next) => format!(
+                "The member ended a local transaction after the target, before it had the replicated one of {}.",
+                commit_gid::time_text(next.first_time)
+            ),
+            None => "The member ended a local transaction after the target while it may have been behind its group, and its WAL has no later replicated commit.".into(),
+        };
+        let (gid, high, low) = (applied(), place >> 32, place as u32);
+        Err(PgError::new("22023", format!("recovery would end short of its target, at GID {gid}"))
+            .detail(detail)
+            .hint(format!(
+                "For the replicated databases, set \"recovery_target_gid\", or restore another member's backup. For the local ones, set \"recovery_target_lsn\" to {high:X}/{low:X}, and turn \"recovery_target_inclusive\" off."
+            )))
+    });
 }
 
 fn splits_commit(transactions: &str) -> PgError {
@@ -125,32 +167,20 @@ fn splits_commit(transactions: &str) -> PgError {
         .hint("Choose a target before or after them. With \"archive_mode\" or a replication slot, a member commits each transaction by itself.")
 }
 
-/// Warns a new session of the indexes that the member had yet to build at the recovery target. No
-/// process builds them outside of a group, and pg_dump leaves them out.
+/// Warns a session of a paused recovery of the indexes that the member had yet to build at the
+/// target. They can't be built before recovery ends, and pg_dump leaves them out.
 pub(super) fn warn_of_unbuilt_indexes() -> Result<()> {
-    let (chores, database) = (shmem::chores(), backend::database());
-    let has_ended = chores.is_restored.load(Relaxed) == 1 && !databases::has_group();
     // SAFETY: reads shared memory.
-    let is_paused = databases::has_group() && unsafe { sys::pgr_shim_is_recovery_paused() };
-    let checked = &chores.fully_indexed[database as usize % chores.fully_indexed.len()];
-    if !has_ended && !is_paused || checked.load(Relaxed) == database {
+    if !databases::has_group() || !unsafe { sys::pgr_shim_is_recovery_paused() } {
         return Ok(());
     }
-    let (mut last, mut has_all) = (0, true);
-    while let Some((index, state)) = rebuild::next_unfinished(last)? {
-        last = index;
-        if let Some(name) = relation::name_of(index).filter(|_| state == Unfinished::Aside) {
-            has_all = false;
-            let message = format!("index \"{name}\" is not valid in this restored database");
-            elog::warn(
-                &CString::new(message).unwrap_or_default(),
-                c"A member that is behind its replication group builds some indexes after later commits.",
-                c"REINDEX the index when recovery has ended.",
-            )?;
-        }
-    }
-    if has_ended && has_all {
-        checked.store(database, Relaxed);
+    for name in (rebuild::all_aside()?.into_iter()).filter_map(relation::name_of) {
+        let message = format!("index \"{name}\" is not valid until recovery has ended");
+        elog::warn(
+            &CString::new(message).unwrap_or_default(),
+            c"A member that is behind its replication group builds some indexes after later commits.",
+            c"Call pg_promote(), and connect again.",
+        )?;
     }
     Ok(())
 }

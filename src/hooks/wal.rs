@@ -11,9 +11,6 @@ use pgr_core::ids::{Gid, GroupId, Oid};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-/// An empty file in data that was a member's until its archive recovery ended.
-const RESTORED: &str = "pg_group.restored";
-
 #[unsafe(no_mangle)]
 extern "C" fn pgr_startup() {
     boundary(startup);
@@ -53,15 +50,9 @@ fn startup() -> Result<()> {
         )
         .hint("Restore this server from a copy of another member.")
     })?;
-    let restored = Path::new(shmem::DATA_DIR).join(RESTORED);
     let Some(state) = found else {
-        shmem::chores()
-            .is_restored
-            .store(restored.exists().into(), Ordering::Relaxed);
         return left();
     };
-    // Usually there is none.
-    let _ = std::fs::remove_file(restored);
     shmem::group()
         .group_id
         .store(state.group.0, Ordering::Relaxed);
@@ -95,7 +86,6 @@ fn archive_recovery_ends() -> Result<()> {
         return Ok(());
     }
     let name = shmem::group().group_name.get();
-    shmem::chores().is_restored.store(1, Ordering::Relaxed);
     // An administrator who configures no replication wants an ordinary server.
     let left = guc::gcs().map(|_| Left {
         group: shmem::group().id(),
@@ -104,9 +94,7 @@ fn archive_recovery_ends() -> Result<()> {
         has_locks: false,
         name: name.clone(),
     });
-    let marked = group_file::replace(Path::new(shmem::DATA_DIR), RESTORED, b"");
-    marked
-        .and_then(|()| restored::hold_subscriptions())
+    restored::mark()
         .and_then(|()| process::left::leave(left.as_ref()))
         .map_err(|e| {
             PgError::new(

@@ -5,7 +5,7 @@
 use super::trust;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
-use pgr_core::datadir::group_file::{self, INVITATION};
+use pgr_core::datadir::group_file::{self, INVITATION, remove_file};
 use pgr_core::datadir::join_signal;
 use pgr_core::gcs::egcs::invitation;
 use pgr_core::gcs::egcs::secret::Secret;
@@ -14,7 +14,7 @@ use pgr_core::gcs::options;
 use pgr_core::limits::INVITATION_SECONDS;
 use pgr_core::runtime::peers::now;
 use pgr_core::runtime::secret;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
@@ -97,24 +97,18 @@ pub fn accept(secret: &str, invitation: &str) -> io::Result<()> {
 pub fn keep(secret: &str, secrets: &[Secret]) -> std::result::Result<(), String> {
     secret::store(Path::new(secret), secrets)
         .map_err(|e| format!("could not write the group's secret to file \"{secret}\": {e}"))?;
-    remove(Path::new(INVITATION))
+    remove_file(Path::new(shmem::DATA_DIR), INVITATION)
         .map_err(|e| format!("could not remove file \"{INVITATION}\": {e}"))
 }
 
 /// Removes the secret of a group that goes on without this server. A file outside of the data
 /// directory is not this server's.
 pub fn forget(secret: &str) -> io::Result<()> {
-    remove(Path::new(INVITATION))?;
+    remove_file(Path::new(shmem::DATA_DIR), INVITATION)?;
     secret::store_former(Path::new("."), None).map_err(io::Error::other)?;
-    place(secret).map_or(Ok(()), |secret| remove(&secret))
-}
-
-fn remove(file: &Path) -> io::Result<()> {
-    match fs::remove_file(file) {
-        Ok(()) => File::open(shmem::DATA_DIR)?.sync_all(),
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-        Err(e) => Err(e),
-    }
+    place(secret).map_or(Ok(()), |secret| {
+        remove_file(Path::new(shmem::DATA_DIR), secret)
+    })
 }
 
 /// Fails for a copy that nobody has asked to join.

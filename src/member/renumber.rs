@@ -50,8 +50,9 @@ pub fn decide(site: &Site, group: GroupId, error: &StartError) -> Result<Way, St
         return Err(format!(
             "{error}; no other member votes: run STOP REPLICATION, and begin a new group"
         ));
+    } else {
+        backup::check_snapshot()?;
     }
-    backup::check_snapshot()?;
     if guc::rejoin_interval().is_none() {
         return Err(format!(
             "{error}; with \"replication_rejoin_interval\" above 0, a restart lets it join as a new member"

@@ -43,10 +43,12 @@ pub enum Background {
     SnapshotKeeper,
     /// Copies a template ahead of CREATE DATABASE.
     TemplateCopier,
+    /// Builds the indexes that restored data lacks.
+    RestoredIndexer,
 }
 
 impl Background {
-    const ALL: [Background; 18] = [
+    const ALL: [Background; 19] = [
         Self::IndexBuilder,
         Self::ViewMaker,
         Self::ViewMakerForOne,
@@ -65,6 +67,7 @@ impl Background {
         Self::MaintenanceWorker,
         Self::SnapshotKeeper,
         Self::TemplateCopier,
+        Self::RestoredIndexer,
     ];
 
     /// The argument of its main function. No helper has such a number.
@@ -81,7 +84,7 @@ impl Background {
     /// Its `backend_type`.
     pub(super) const fn title(self) -> &'static CStr {
         match self {
-            Self::IndexBuilder => c"replication index rebuild",
+            Self::IndexBuilder | Self::RestoredIndexer => c"replication index rebuild",
             Self::ViewMaker | Self::ViewMakerForOne => c"replication view creation",
             Self::CollationSurvey => c"replication collation survey",
             Self::RowChecker => c"replication comparison",

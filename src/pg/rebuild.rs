@@ -47,6 +47,16 @@ pub fn next_unfinished(after: u32) -> Result<Option<(u32, Unfinished)>> {
     })
 }
 
+/// The indexes of this database that are set aside.
+pub fn all_aside() -> Result<Vec<u32>> {
+    let (mut last, mut all) = (0, Vec::new());
+    while let Some((index, state)) = next_unfinished(last)? {
+        last = index;
+        all.extend((state == Unfinished::Aside).then_some(index));
+    }
+    Ok(all)
+}
+
 /// Makes this server build all new indexes again. For a copy of a server that may have been at work
 /// on them.
 pub fn build_again() -> Result<()> {

@@ -28,6 +28,19 @@ pub fn commit() -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_commit(e) })
 }
 
+/// Commits the transaction of a login, or of a statement that can't run in a transaction block, and
+/// begins another.
+pub fn next() -> Result<()> {
+    // SAFETY: not in a transaction block; nothing of the transaction is used any more.
+    guard::call0(|e| unsafe { sys::pgr_shim_next_transaction(e) })
+}
+
+/// Flushes everything committed so far to disk.
+pub fn flush_all() -> Result<()> {
+    // SAFETY: writes WAL.
+    guard::call0(|e| unsafe { sys::pgr_shim_flush_all_wal(e) })
+}
+
 /// Rolls back the transaction.
 pub fn abort() -> Result<()> {
     // SAFETY: no arguments.

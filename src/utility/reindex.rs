@@ -8,12 +8,11 @@ use super::index_builds::{IndexBuildStage, await_answers, expect_answers, unique
 use super::{everywhere, maintenance};
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
-use crate::commands::start_stop::next_transaction;
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::rebuild::{self, NewIndex};
 use crate::pg::schema::Object;
-use crate::pg::{elog, local, relation, shmem, sys};
+use crate::pg::{elog, local, relation, shmem, sys, transaction};
 use crate::worker::inquiry::Need;
 use crate::worker::last_commit;
 use pgr_core::ids::FIRST_NORMAL_OID;
@@ -96,7 +95,7 @@ fn complete(index: u32, settles: bool) -> Result<()> {
         return Ok(());
     };
     // Others may need the locks of the statement.
-    next_transaction()?;
+    transaction::next()?;
     if is_unique {
         Need {
             what: "make a unique index valid",
@@ -106,10 +105,10 @@ fn complete(index: u32, settles: bool) -> Result<()> {
     }
     expect_answers();
     schema::index_wanted(index)?;
-    next_transaction()?;
+    transaction::next()?;
     await_answers(index, is_unique, IndexBuildStage::Asked(last_commit::gid()))?;
     let is_valid = scope::within(Scope::Schema, || rebuild::make_valid(index, settles))?;
-    next_transaction()?;
+    transaction::next()?;
     is_valid
         .then_some(())
         .ok_or_else(|| everywhere::lost(index))

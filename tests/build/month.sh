@@ -253,7 +253,7 @@ latest() {
 		segment=$(find "$repository/other" -name "$segment-*") && mv "$segment" "$work/segment" &&
 		no_copy 'the archive has a gap' '' && mv "$work/segment" "$segment" &&
 		command=$copy boot d && attempt d pgr wait -D copy && gives 3 orders d 5440 &&
-		says d 'building index public.orders_id_idx' && ! grep cluster_name "$homes/d/copy/postgresql.auto.conf" &&
+		says d 'building index "orders_id_idx"' && ! grep cluster_name "$homes/d/copy/postgresql.auto.conf" &&
 		end_copy
 }
 step "the latest state of a read-only group has the last commit, all indexes and no machine's name, and a gap in the archive is an error" latest

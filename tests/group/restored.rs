@@ -169,7 +169,7 @@ fn a_copy_without_a_group_is_given_back_by_one_statement() {
 }
 
 #[test]
-fn a_restore_names_the_index_that_its_member_had_yet_to_build() {
+fn a_restore_builds_the_index_that_its_member_had_yet_to_build() {
     let group = group("restored-index", 3, crate::leaving::TABLES);
     let behind = &group.servers[2];
     behind.stop(StopMode::Fast).expect("stop");
@@ -185,28 +185,30 @@ fn a_restore_names_the_index_that_its_member_had_yet_to_build() {
     archive::base_backup(behind, "backup", &[]).expect("a backup");
 
     let settings = "restore_command = 'false'\nrecovery_target = immediate";
-    let Restored(restored) = &Restored::start(behind, "backup", "recovery.signal", settings);
-    let warnings = || {
-        let log = std::fs::read_to_string(&restored.log).expect("a log");
-        log.matches("index \"late\" is not valid in this restored")
-            .count()
-    };
-    let warns = |sql| {
-        let before = warnings();
-        restored.execute("app", sql, sql).expect(sql);
-        warnings() > before
-    };
-    let is_paused = "SELECT pg_is_wal_replay_paused()::int4::int8";
-    group.await_value(restored, is_paused, 1);
-    assert!(warns("SELECT pg_promote()"));
-    assert!(warns("SELECT"));
-    restored.stop(StopMode::Fast).expect("stop");
+    let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'late'::regclass";
     let gcs = format!(
         "replication_gcs = 'egcs:listen=127.0.0.9:{}'\n",
-        restored.port + GROUP_PORT_OFFSET
+        behind.port + 4 + GROUP_PORT_OFFSET
     );
-    restored.configure(&gcs).expect("configure");
-    restored.start(TIMEOUT).expect("start");
-    assert!(warns("REINDEX INDEX late"));
-    assert!(!warns("SELECT"));
+    // The first login is to another database, or comes after a restart, or finds the data closed.
+    for (first, restarts, more) in [
+        ("postgres", false, ""),
+        ("app", true, ""),
+        ("app", false, &gcs),
+    ] {
+        let settings = format!("{settings}\n{more}");
+        let Restored(restored) = &Restored::start(behind, "backup", "recovery.signal", &settings);
+        let is_paused = "SELECT pg_is_wal_replay_paused()::int4::int8";
+        group.await_value(restored, is_paused, 1);
+        (restored.execute("app", "promoting", "SELECT pg_promote()")).expect("the end");
+        let log = std::fs::read_to_string(&restored.log).expect("a log");
+        assert!(log.contains("index \"late\" is not valid until"), "{log}");
+        if restarts {
+            restored.stop(StopMode::Fast).expect("stop");
+            restored.start(TIMEOUT).expect("start");
+        }
+        drop(restored.connect(first).expect("a login"));
+        let is_valid = query_one::<bool>(restored, "app", is_valid).expect(is_valid);
+        assert!(is_valid, "{}", restored.log_tail(30));
+    }
 }

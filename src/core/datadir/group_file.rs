@@ -169,9 +169,12 @@ pub fn replace(data_dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
 }
 
 /// Removes a file durably, if it exists.
-pub fn withdraw(folder: &Path, name: &str) -> io::Result<()> {
-    let removed = super::missing::found(fs::remove_file(folder.join(name)))?;
-    removed.map_or(Ok(()), |()| File::open(folder)?.sync_all())
+pub fn remove_file(folder: &Path, name: impl AsRef<Path>) -> io::Result<()> {
+    let file = folder.join(name);
+    let removed = super::missing::found(fs::remove_file(&file))?;
+    removed.map_or(Ok(()), |()| {
+        File::open(file.parent().unwrap_or(folder))?.sync_all()
+    })
 }
 
 /// Whether the data directory has the file.

@@ -2,7 +2,7 @@
 //!
 //! A backup that is started for a trial would otherwise write to the live group.
 
-use super::group_file::{DIR, replace, withdraw};
+use super::group_file::{DIR, remove_file, replace};
 use super::missing::found;
 use super::resync_files::files::sync;
 use std::os::unix::fs::MetadataExt as _;
@@ -59,6 +59,6 @@ pub fn settle(data_dir: &Path) -> io::Result<()> {
     if found(fs::read(data_dir.join(PLACE)))?.as_ref() != Some(&here) {
         replace(data_dir, PLACE, &here)?;
     }
-    withdraw(&data_dir.join(DIR), IS_COPY)?;
-    withdraw(data_dir, NAME)
+    remove_file(&data_dir.join(DIR), IS_COPY)?;
+    remove_file(data_dir, NAME)
 }

@@ -248,7 +248,7 @@ pub fn inherited(data_dir: &Path) -> BTreeSet<u32> {
 
 /// Ends [`inherited`].
 pub fn forget_inherited(data_dir: &Path) -> io::Result<()> {
-    group_file::withdraw(&data_dir.join(DIR), INHERITED)
+    group_file::remove_file(&data_dir.join(DIR), INHERITED)
 }
 
 fn read_state(dir: &Path) -> io::Result<Option<State>> {
@@ -338,7 +338,7 @@ pub fn is_fresh(data_dir: &Path) -> bool {
 
 /// Ends [`is_fresh`].
 pub fn settle(data_dir: &Path) -> io::Result<()> {
-    group_file::withdraw(&data_dir.join(DIR), FRESH)
+    group_file::remove_file(&data_dir.join(DIR), FRESH)
 }
 
 /// Replaces the data if there is a whole copy. No other process of the server runs.

@@ -317,10 +317,6 @@ pub struct Chores {
     pub rebuilding: AtomicU32,
     /// Number of the database in which indexes were built last.
     pub rebuilt_database: AtomicU32,
-    /// 1 if this server has recovered a member's data from an archive.
-    pub is_restored: AtomicU32,
-    /// OIDs of restored databases that have all their indexes, each at its OID modulo the length.
-    pub fully_indexed: [AtomicU32; 31],
     /// Comparisons of rows with other members.
     pub checks: Checks,
     /// The database that this server takes from a group.

@@ -10,6 +10,7 @@
 #include "access/xloginsert.h"
 #include "access/xlogrecovery.h"
 #include "catalog/pg_control.h"
+#include "postmaster/startup.h"
 #include "replication/postgres_r_times.h"
 #include "replication/slot.h"
 #include "utils/guc.h"
@@ -17,6 +18,7 @@
 
 /* Rust */
 extern void pgr_check_redo_location(const char *location);
+extern void pgr_confirm_stop(const PgrRecoveryTarget *target, const PgrEndRecord *next);
 extern bool pgr_is_group_xid(uint64 xid);
 extern bool pgr_passes_target(const PgrRecoveryTarget *target, const PgrEndRecord *record, bool stops);
 extern bool pgr_reaches_target(const PgrRecoveryTarget *target, const PgrEndRecord *record);
@@ -65,6 +67,8 @@ describe(XLogReaderState *record)
 	if (XLogRecGetInfo(record) & XLOG_XACT_HAS_INFO)
 		xinfo = ((const xl_xact_xinfo *) (data + MinSizeOfXactCommit))->xinfo;
 	out.is_beside_order = (xinfo & XACT_XINFO_BESIDE_ORDER) != 0;
+	out.may_lag = (xinfo & XACT_XINFO_MAY_LAG) != 0;
+	out.place = record->ReadRecPtr;
 	if (ParseCommitReplGid(record, &place))
 		out.gid = place.gid;
 	out.is_in_order = out.gid != 0 || (xinfo & XACT_XINFO_IN_ORDER) != 0;
@@ -81,6 +85,33 @@ pgr_stops_before(XLogReaderState *record, bool stops)
 	PgrEndRecord found = describe(record);
 
 	return pgr_passes_target(&wanted, &found, stops);
+}
+
+static bool
+ends_transaction(XLogReaderState *record)
+{
+	uint8		kind = XLogRecGetInfo(record) & XLOG_XACT_OPMASK;
+
+	return XLogRecGetRmid(record) == RM_XACT_ID &&
+		(kind == XLOG_XACT_COMMIT || kind == XLOG_XACT_COMMIT_PREPARED ||
+		 kind == XLOG_XACT_ABORT || kind == XLOG_XACT_ABORT_PREPARED);
+}
+
+void
+pgr_check_later(XLogReaderState *record)
+{
+	PgrRecoveryTarget wanted = target();
+	PgrEndRecord found;
+
+	ProcessStartupProcInterrupts();
+	if (record == NULL)
+		pgr_confirm_stop(&wanted, NULL);
+	else if (ends_transaction(record))
+	{
+		found = describe(record);
+		if (found.is_in_order)
+			pgr_confirm_stop(&wanted, &found);
+	}
 }
 
 /* A mark is a restore point with this name, which other releases pass over. */

@@ -76,18 +76,14 @@ pub fn invalid(
     member: impl std::fmt::Display,
     database: &mut Connection,
 ) -> libpq::Result<Vec<String>> {
-    let describe = |index| {
-        format!("index {index} is not valid on member {member}, which tries to build it again")
-    };
-    Ok(set_aside(database)?.into_iter().map(describe).collect())
-}
-
-/// The names of the indexes of a database that its server has set aside, as SQL takes them.
-pub fn set_aside(database: &mut Connection) -> libpq::Result<Vec<String>> {
     let rows = database.query(&format!(
         "{OWN_INVALID} AND indislive AND NOT indisready AND NOT {IS_COPY} ORDER BY 1"
     ))?;
-    Ok(rows.iter().map(|row| row.text(0).to_owned()).collect())
+    let describe = |row: &Row| {
+        let index = row.text(0);
+        format!("index {index} is not valid on member {member}, which tries to build it again")
+    };
+    Ok(rows.iter().map(describe).collect())
 }
 
 fn search(snapshot: &mut Connection, sql: &str) -> libpq::Result<Vec<Row>> {

@@ -4,6 +4,7 @@
 use super::during;
 use local_group::{LocalGroupError, Result};
 use nix::unistd::{AccessFlags, access};
+use pgr_core::datadir::resync_files::locations;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
@@ -66,7 +67,7 @@ impl Folder {
                 format!("it is not empty{advice}"),
             ));
         }
-        let spare = data.with_added_extension("tablespaces");
+        let spare = locations::spare(data);
         if !is_free(&spare).map_err(during(&step))? && !mark_of(data).exists() {
             return Err(LocalGroupError::new(
                 step,
@@ -96,7 +97,7 @@ impl Folder {
 
     /// The place for tablespaces that can't lie where the source has them.
     pub fn spare(&self) -> PathBuf {
-        self.data.with_added_extension("tablespaces")
+        locations::spare(&self.data)
     }
 
     /// Removes what was written so far.

@@ -11,13 +11,13 @@ use super::initialize::{admit_account, finish};
 use super::log::say;
 use super::options::Options;
 use super::requests;
-use super::server::{Purpose, Server, UNRESTRAINED, with_room_for_prepared};
+use super::server::{Purpose, Server, with_room_for_prepared};
 use super::tls;
 use super::watch::Watch;
 use crate::new_member::during;
 use crate::target::TargetServer;
+use local_group::Result;
 use local_group::libpq::{self, Connection};
-use local_group::{Result, indexes};
 use pgr_core::datadir::group_file::FORMING;
 use pgr_core::datadir::{auto_conf, configuration};
 use std::collections::VecDeque;
@@ -121,7 +121,9 @@ impl Recovery<'_> {
                     POSTGRES_PASSWORD must be those of the old group";
         let mut session = server.session_or_refusal()?.map_err(during(step))?;
         way.check(&mut session, &self.scratch())?;
-        build_indexes(&mut session, self.is_trial).map_err(during("checking the databases"))?;
+        if self.is_trial {
+            enter_all(&mut session).map_err(during("checking the databases"))?;
+        }
         server.stop()
     }
 }
@@ -167,31 +169,13 @@ fn forget_other_machine(data: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// A member that is behind builds large indexes after later commits. So its backup can lack an
-/// index that the group had at the target. A trial fails for a database that does not open.
-fn build_indexes(session: &mut Connection, is_trial: bool) -> libpq::Result<()> {
+/// Fails for a database that does not open.
+fn enter_all(session: &mut Connection) -> libpq::Result<()> {
     let open = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
     for row in session.query(open)? {
         let name = row.text(0);
-        let mut database = match Connection::open(&session.same_server().with("dbname", name)) {
-            Ok(database) => database,
-            Err(error) if is_trial => {
-                return Err(libpq::Error::new(format!("database {name}: {error}")));
-            }
-            Err(error) => {
-                say(&format!(
-                    "warning: the indexes of database {name} are not checked: {error}"
-                ));
-                continue;
-            }
-        };
-        database.execute(UNRESTRAINED)?;
-        for index in indexes::set_aside(&mut database)? {
-            say(&format!("building index {index} of database {name}"));
-            if let Err(error) = database.execute(&format!("REINDEX INDEX {index}")) {
-                say(&format!("warning: index {index} stays invalid: {error}"));
-            }
-        }
+        Connection::open(&session.same_server().with("dbname", name))
+            .map_err(|error| libpq::Error::new(format!("database {name}: {error}")))?;
     }
     Ok(())
 }

@@ -77,6 +77,62 @@ fn a_restore_has_the_same_rows_from_a_member_that_was_away() {
 }
 
 #[test]
+fn a_restore_stops_at_a_local_commit_only_with_all_earlier_ones_of_the_group() {
+    let group = whole("times-local", 3, archive::SETTINGS, ITEMS);
+    group.execute(1, "CREATE EXTENSION injection_points");
+    let server = group.member(3).expect("member");
+    let mut creator = super::session(&group, 3, "SET replication_local_databases = own");
+    run(&mut creator, "CREATE DATABASE own");
+    let mut own = server.connect("own").expect("a login");
+    base_backup(server, "backup", &[]).expect("a backup");
+    let mut commit_own = || {
+        let before = text(&mut own, "clock_timestamp()");
+        run(&mut own, "SELECT pg_current_xact_id(), lo_create(0)");
+        before
+    };
+
+    // The member is behind at the first two of these commits, but only by a later row at the second.
+    let point = "replication-apply";
+    super::stop_at(&group, 3, point, || drop(insert(&group, 1, 0..1)));
+    let short = commit_own();
+    super::go_on(&group, 3, point);
+    assert_eq!(on_each(&group, COUNT), ["1"; 3]);
+    let mut whole = String::new();
+    super::stop_at(&group, 3, point, || {
+        whole = text(&mut group.client(1), "clock_timestamp()");
+        insert(&group, 1, 1..2);
+    });
+    commit_own();
+    super::go_on(&group, 3, point);
+    assert_eq!(on_each(&group, COUNT), ["2"; 3]);
+    let current = commit_own();
+    await_archived(server);
+
+    let to = |time: &str| {
+        format!(
+            "recovery_target_time = '{time}'\nrecovery_target_timeline = current\nrecovery_target_action = promote"
+        )
+    };
+    for (time, wanted) in [(&whole, 1), (&current, 2)] {
+        assert_eq!(
+            restored_value(server, "backup", &to(time), "app", COUNT),
+            wanted
+        );
+    }
+    let settings = format!("restore_command = 'cp ../archive/%f %p'\n{}", to(&short));
+    let restored = archive::Restored::prepare(server, "backup", "recovery.signal", &settings);
+    drop(restored.0.start(TIMEOUT));
+    let refusal = || {
+        restored
+            .0
+            .log_tail(30)
+            .find("would end short of its target")
+    };
+    wait_for(TIMEOUT, refusal).unwrap_or_else(|| panic!("{}", restored.0.log_tail(30)));
+    std::fs::remove_file(&restored.0.log).expect("its log");
+}
+
+#[test]
 fn a_restore_refuses_a_target_among_transactions_that_were_committed_together() {
     let group = whole("times-together", 3, "wal_keep_size = 1GB\n", ITEMS);
     let server = group.member(3).expect("member");

@@ -8,6 +8,12 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+/// The folder for tablespaces that can't lie where another member has them.
+#[must_use]
+pub fn spare(data_dir: &Path) -> PathBuf {
+    data_dir.with_added_extension("tablespaces")
+}
+
 /// Moves the tablespaces that a copy has put into the data directory to a folder beside it, because
 /// pgBackRest refuses them inside. They stay if that folder can't be had on the same mount. No
 /// other process of the server runs.
@@ -29,11 +35,7 @@ pub fn move_spares_out(data_dir: &Path) -> io::Result<()> {
         let new_link = spares.join(format!("{}.link", name(&link)));
         if old.try_exists()? {
             found(fs::remove_file(&new_link))?;
-            match move_out(
-                &old,
-                &data_dir.with_added_extension("tablespaces"),
-                &new_link,
-            ) {
+            match move_out(&old, &spare(&data_dir), &new_link) {
                 Err(e) if is_out_of_reach(&e) => continue,
                 moved => moved?,
             }

@@ -39,6 +39,9 @@ pgr_abort_time(TimestampTz own)
 /* Does this process change nothing that a user could want to recover, unless with a GID? */
 extern bool pgr_is_beside_order(void);
 
+/* May this member lack a commit that its group has acknowledged? */
+extern bool pgr_may_lag(void);
+
 /* More flags for the record of the current commit or abort.  Critical section. */
 static inline uint32
 pgr_time_xinfo(void)
@@ -47,7 +50,11 @@ pgr_time_xinfo(void)
 		return pgr_first_commit_time != 0 ? XACT_XINFO_HAS_FIRST_TIME : 0;
 	if (unlikely(pgr_rollback_time != 0))
 		return XACT_XINFO_IN_ORDER;
-	return unlikely(pgr_takes_part) && pgr_is_beside_order() ? XACT_XINFO_BESIDE_ORDER : 0;
+	if (likely(!pgr_takes_part))
+		return 0;
+	if (pgr_is_beside_order())
+		return XACT_XINFO_BESIDE_ORDER;
+	return pgr_may_lag() ? XACT_XINFO_MAY_LAG : 0;
 }
 
 /* Makes recovery_target_gid the target of archive recovery, if it is set. */
@@ -58,6 +65,15 @@ extern bool pgr_stops_before(XLogReaderState *record, bool stops);
 
 /* Does it stop before this record, as the mark of a later commit?  Then sets its time. */
 extern bool pgr_stops_before_mark(XLogReaderState *record, TimestampTz *time);
+
+/*
+ * Has it stopped at a local transaction that may have overtaken a replicated
+ * one from before the target?  Then the records that follow are read, and not
+ * applied.  pgr_check_later() gets each, or NULL at the end of WAL, and fails
+ * unless the next replicated commit is after the target.
+ */
+extern bool pgr_doubts_stop(void);
+extern void pgr_check_later(XLogReaderState *record);
 
 /* Does it stop after a commit, because it has reached recovery_target_gid? */
 extern bool pgr_stops_after(XLogReaderState *record);
