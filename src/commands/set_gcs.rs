@@ -1,5 +1,5 @@
 //! `ALTER DATABASE ... SET REPLICATION GCS`: the session's part in a hot swap
-//! (`src/core/coordinator/swap`).
+//! (`src/core/moving/swap`).
 
 use super::start_stop::{MembershipGuard, not_in_block, privileged, replicated};
 use crate::pg::backend::{self, HeldInterrupts};
@@ -7,9 +7,9 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, shmem, sys};
 use crate::process::wait::{Topic, Wait};
 use crate::worker::errors;
-use pgr_core::coordinator::swap::plan::{self, Value};
 use pgr_core::ids::MemberId;
 use pgr_core::mode::Release;
+use pgr_core::moving::swap::plan::{self, Value};
 use pgr_core::shmem::swap::SwapStage;
 use std::ffi::CStr;
 

@@ -1,5 +1,5 @@
 //! Moves a running member to another address or network: with its group in a hot swap
-//! (`src/core/coordinator/swap`), or alone after its `replication_gcs` has changed.
+//! (`src/core/moving/swap`), or alone after its `replication_gcs` has changed.
 
 mod trial;
 
@@ -7,12 +7,12 @@ use super::interrupts::is_reloaded;
 use super::site;
 use crate::pg::{elog, guc, latch, shmem, sys};
 use bytes::Bytes;
-use pgr_core::coordinator::swap::message::{Message, RECORD_FILE, Record};
-use pgr_core::coordinator::swap::{Progress, Server as _, Swap, plan};
 use pgr_core::datadir::{auto_conf, group_file};
 use pgr_core::gcs::options::{self, DEFAULT_SECRET, Network, Options};
 use pgr_core::ids::MemberId;
 use pgr_core::mode::Release;
+use pgr_core::moving::swap::message::{Message, RECORD_FILE, Record};
+use pgr_core::moving::swap::{Progress, Server as _, Swap, plan};
 use pgr_core::runtime::listeners::Listeners;
 use pgr_core::runtime::places::{MemberAddress, Places};
 use pgr_core::runtime::start::{self, Site};

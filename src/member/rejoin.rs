@@ -1,7 +1,7 @@
 //! When a member that has failed tries again. The cause may be gone by then.
 
 use crate::pg::guc;
-use pgr_core::coordinator::backoff::{Last, next};
+use pgr_core::moving::backoff::{Last, next};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 

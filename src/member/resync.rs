@@ -1,5 +1,5 @@
 //! Brings a failed member back: by a new copy from another member, or by trying the changeset
-//! again. [`pgr_core::coordinator::resync`] decides when.
+//! again. [`pgr_core::moving::resync`] decides when.
 
 pub(super) mod guest;
 pub mod inherited;
@@ -12,11 +12,12 @@ pub(super) mod transfers;
 use super::rejoin;
 use crate::pg::{backend, elog, guc, resync, shmem, sys};
 use own_data::{OwnDataSearch, Replaceability};
-use pgr_core::coordinator::resync::{CopyClaim, CopyStage, ResyncStep, Situation};
-use pgr_core::coordinator::{Stats, backoff};
+use pgr_core::coordinator::Stats;
 use pgr_core::datadir::crashes::Crashes;
 use pgr_core::datadir::resync_files::{self, Successor, Terms};
 use pgr_core::ids::{Gid, MemberId};
+use pgr_core::moving::backoff;
+use pgr_core::moving::resync::{CopyClaim, CopyStage, ResyncStep, Situation};
 use pgr_core::transport::quiet_thread;
 use std::path::Path;
 use std::time::Instant;

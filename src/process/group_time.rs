@@ -1,4 +1,4 @@
-//! The time of day as the group has it (`core/coordinator/vitals/clocks.rs`).
+//! The time of day as the group has it (`core/health/vitals/clocks.rs`).
 //!
 //! All times are `TimestampTz`.
 

@@ -28,6 +28,8 @@ const LAYERS: &[&str] = &[
     "session",
     "certifier",
     "coordinator",
+    "health",
+    "moving",
     "replica",
     "runtime",
     "pg",

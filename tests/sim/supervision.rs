@@ -3,8 +3,8 @@
 use crate::server::{Running, Server};
 use crate::world::{Context, World};
 use pgr_core::coordinator::cancel::TIMEOUT;
-use pgr_core::coordinator::vitals::Vitals;
 use pgr_core::group_state::GroupState;
+use pgr_core::health::vitals::Vitals;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::server::Server as _;
 use pgr_core::mode::Release;

@@ -4,7 +4,6 @@
 //! A frame is [`FIRST_BYTE`] and a ticket u64. The request adds the process i32 and its secret key;
 //! the answer has no more. Earlier releases drop them.
 
-use super::vitals::Time;
 use crate::gcs::side::Side;
 use crate::ids::MemberId;
 use crate::shmem::cancels::{Cancels, KEY_BYTES_MAX, Request};
@@ -50,7 +49,7 @@ pub struct Forwarder {
     /// The number of requests at the last look.
     posted: u64,
     /// The requests that were sent on, and the members that have not answered.
-    open: BTreeMap<u64, (Time, BTreeSet<MemberId>)>,
+    open: BTreeMap<u64, (Duration, BTreeSet<MemberId>)>,
     answers: Vec<(MemberId, Bytes)>,
 }
 
@@ -71,7 +70,7 @@ impl Forwarder {
         &mut self,
         cancels: &Cancels,
         others: impl Iterator<Item = MemberId> + Clone,
-        now: impl Fn() -> Time,
+        now: impl Fn() -> Duration,
         frames: &mut Vec<(MemberId, Bytes)>,
     ) {
         frames.append(&mut self.answers);

@@ -21,7 +21,7 @@
 //! | fragment | the fragment, as in [`crate::changeset::fragment`] |
 //! | drop | worker u32, ticket u64 of the fragments that are not needed |
 //! | applied | position of a transaction's first fragment u64, number of its fragments that were streamed u64 |
-//! | swap | a message of a hot swap, as in [`super::swap::message`] |
+//! | swap | a message of a hot swap, as in [`crate::moving::swap::message`] |
 //! | claimed changeset | a [`Claim`], then the changeset |
 //! | stamped changeset, of release 0.4.0 | a [`Claim`], a [`Stamp`], a list of locks, then the changeset |
 //! | locks | an [`Order`] |

@@ -3,7 +3,6 @@
 
 mod asking;
 mod availability;
-pub mod backoff;
 pub mod cancel;
 mod capabilities;
 mod claims;
@@ -24,16 +23,10 @@ mod pin_expiry;
 mod pool;
 mod replicated;
 mod reserving;
-pub mod resync;
-pub mod retention;
 pub mod row_check;
 pub mod stamp;
 mod step;
 mod streaming;
-pub mod supervisor;
-pub mod swap;
-pub mod transfer;
-pub mod vitals;
 mod waiting;
 
 pub use event::{

@@ -1,13 +1,13 @@
 //! What goes into a replica, and what comes out.
 
 use crate::changeset::fragment::FragmentsOf;
-use crate::coordinator::retention::Space as DiskSpace;
-use crate::coordinator::vitals::{Time, Vitals};
 use crate::coordinator::{self, Outcome, RecoveryAction, Stats, WorkerTicket};
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::side::Side;
 use crate::gcs::{MemberInfo, View};
 use crate::group_state::GroupState;
+use crate::health::retention::Space as DiskSpace;
+use crate::health::vitals::{Time, Vitals};
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::locks::ahead::{Ahead, Grant};
 use crate::locks::frame::Ticket;

@@ -7,11 +7,11 @@ pub mod late_writers;
 pub use interface::{Condition, Effect, Event, Placement, Server, Severity, Stop, Tick};
 
 use crate::coordinator::cancel::Forwarder;
-use crate::coordinator::supervisor::{Duty, Situation, Supervisor};
 use crate::coordinator::{self, Coordinator, GcsCommand, Notice, Outcome};
 use crate::gcs::Gcs;
 use crate::gcs::side::{self, Side};
 use crate::group_state::GroupState;
+use crate::health::supervisor::{Duty, Situation, Supervisor};
 use crate::ids::{Gid, MemberId};
 use crate::locks::directory::{Claim, Directory};
 use crate::locks::manager::{Manager, Output, Surroundings};

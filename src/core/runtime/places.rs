@@ -3,8 +3,8 @@
 
 use super::listeners::Listeners;
 use super::resolve;
-use crate::coordinator::swap::Attempt;
 use crate::gcs::options::Network;
+use crate::moving::swap::Attempt;
 use crate::transport;
 use crate::transport::quiet_thread::Task;
 use std::net::{Ipv4Addr, SocketAddr};

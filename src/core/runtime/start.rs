@@ -15,7 +15,6 @@ use super::rejoin;
 use super::reread::Reread;
 use super::start_error::StartError;
 use crate::coordinator::message::Capabilities;
-use crate::coordinator::swap::message::RECORD_FILE;
 use crate::coordinator::{
     Birth, Config as CoreConfig, Coordinator, GroupParameters, compatibility,
 };
@@ -30,6 +29,7 @@ use crate::gcs::egcs::{self, Node, recover};
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use crate::mode::Release;
+use crate::moving::swap::message::RECORD_FILE;
 use bytes::Bytes;
 use std::io;
 use std::net::SocketAddr;

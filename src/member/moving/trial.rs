@@ -2,12 +2,12 @@
 
 use crate::member::site;
 use crate::pg::{guc, shmem};
-use pgr_core::coordinator::swap::message::{Settings, SwapId};
-use pgr_core::coordinator::swap::{Attempt, Server, plan};
 use pgr_core::gcs::TICK_MS;
 use pgr_core::gcs::options::Network;
 use pgr_core::ids::{GroupId, MemberId};
 use pgr_core::limits::SWAP_TICKS;
+use pgr_core::moving::swap::message::{Settings, SwapId};
+use pgr_core::moving::swap::{Attempt, Server, plan};
 use pgr_core::runtime::places::Places;
 use pgr_core::runtime::start::Site;
 use pgr_core::runtime::{join, resolve};

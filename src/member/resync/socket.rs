@@ -4,8 +4,8 @@
 use crate::member::interrupts::serve_interrupts;
 use crate::pg::background::Background;
 use crate::pg::{databases, shmem};
-use pgr_core::coordinator::transfer::CHUNK_BYTES;
 use pgr_core::datadir::group_file::DIR;
+use pgr_core::moving::transfer::CHUNK_BYTES;
 use pgr_core::shmem::imsg::wake;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;

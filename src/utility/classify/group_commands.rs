@@ -2,7 +2,7 @@
 
 use super::nodes::{node, nodes};
 use crate::pg::sys;
-use pgr_core::coordinator::swap::plan::Value;
+use pgr_core::moving::swap::plan::Value;
 use std::ffi::CStr;
 
 /// An ALTER DATABASE, unless it is START REPLICATION.

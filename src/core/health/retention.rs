@@ -1,12 +1,12 @@
 //! How much of the group log a member keeps for others. Each member decides that by its own disk,
 //! and no verdict depends on it.
 
-use super::event::MemberStats;
-use super::message::Role;
-use super::open_transactions::OpenStats;
 use super::vitals::Time;
 use crate::bounds;
 use crate::codec::{fields, variants};
+use crate::coordinator::MemberStats;
+use crate::coordinator::OpenStats;
+use crate::coordinator::message::Role;
 use crate::gcs::{LogSize, Retention, TICK_MS};
 use crate::ids::{Gid, MemberId};
 use crate::limits::LOG_RESERVE_BYTES;

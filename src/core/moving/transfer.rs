@@ -366,5 +366,4 @@ impl Receiving {
 }
 
 #[cfg(test)]
-#[path = "tests/transfer.rs"]
 mod tests;

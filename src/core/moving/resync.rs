@@ -4,8 +4,8 @@
 //! claims the turn in the total order, and acts when its claim is the only one. Of two claims, that
 //! of the lower member number stays. A claim lasts until its member votes again.
 
-use super::event::{MemberStats, PassiveStats};
-use super::message::Role;
+use crate::coordinator::message::Role;
+use crate::coordinator::{MemberStats, PassiveStats};
 use crate::gcs::TICK_MS;
 use crate::ids::MemberId;
 

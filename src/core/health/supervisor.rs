@@ -2,11 +2,11 @@
 //! whether it wants a read lease, how fast it may commit, and what its other processes see of the
 //! group. It does no I/O.
 
-use super::event::{MemberStats, Stats};
-use super::message::Role;
 use super::retention::{Growth, Space, held_twice};
 use super::vitals::{LeaseWish, Monitor, Time, Vitals};
 use crate::changeset::fragment::FragmentsOf;
+use crate::coordinator::message::Role;
+use crate::coordinator::{MemberStats, Stats};
 use crate::gcs::{Leadership, LogSize, MemberInfo, Retention, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
