@@ -21,14 +21,11 @@ fn tag() -> u32 {
 }
 
 fn value(slot: &Slot) -> Result<CString> {
-    let digits = slot.encoded().into_iter().map(|byte| format!("{byte:02x}"));
-    c_string(digits.collect::<String>().as_bytes())
+    c_string(hex::encode(slot.encoded()).as_bytes())
 }
 
 fn slot(value: &CStr) -> Option<Slot> {
-    let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
-    let bytes: Option<Vec<u8>> = value.to_bytes().chunks(2).map(byte).collect();
-    Slot::decoded(&bytes?)
+    Slot::decoded(&hex::decode(value.to_bytes()).ok()?)
 }
 
 fn stored() -> Result<Vec<Slot>> {

@@ -1,7 +1,7 @@
 //! START, STOP and ABANDON REPLICATION, ALLOW WRITES, and the checks that all commands share.
 
 use crate::member::helpers::system_views;
-use crate::member::{admission, backup, coordinator, site, subscription};
+use crate::member::{admission, coordinator, site, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::{self, Tuple};

@@ -6,7 +6,7 @@ use super::trust;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
 use pgr_core::datadir::group_file::{self, INVITATION, remove_file};
-use pgr_core::datadir::join_signal;
+use pgr_core::datadir::{join_signal, missing};
 use pgr_core::gcs::egcs::invitation;
 use pgr_core::gcs::egcs::secret::Secret;
 use pgr_core::gcs::egcs::tls::Trust;
@@ -15,7 +15,7 @@ use pgr_core::limits::INVITATION_SECONDS;
 use pgr_core::runtime::peers::now;
 use pgr_core::runtime::secret;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Component, Path, PathBuf};
 
 /// The place of the group's secret in the data directory. `None` if it is elsewhere.
@@ -63,10 +63,9 @@ pub fn invited(secret: &str) -> std::result::Result<Option<(Trust, u32)>, String
     if Path::new(secret).exists() {
         return Ok(None);
     }
-    let text = match fs::read_to_string(INVITATION) {
-        Ok(text) => text,
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(unusable(&e.to_string())),
+    let read = missing::found(fs::read_to_string(INVITATION));
+    let Some(text) = read.map_err(|e| unusable(&e.to_string()))? else {
+        return Ok(None);
     };
     let found = invitation::parse(&text).ok_or_else(|| unusable("it is damaged"))?;
     if found.until < now() {

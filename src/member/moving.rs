@@ -7,6 +7,7 @@ use super::interrupts::is_reloaded;
 use super::site;
 use crate::pg::{elog, guc, latch, shmem, sys};
 use bytes::Bytes;
+use pgr_core::datadir::missing::found;
 use pgr_core::datadir::{auto_conf, group_file};
 use pgr_core::gcs::options::{self, DEFAULT_SECRET, Network, Options};
 use pgr_core::ids::MemberId;
@@ -18,7 +19,6 @@ use pgr_core::runtime::places::{MemberAddress, Places};
 use pgr_core::runtime::start::{self, Site};
 use pgr_core::shmem::swap::SwapStage;
 use pgr_core::transport;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::task::Poll;
@@ -42,13 +42,12 @@ pub struct Moving {
 /// identity, completes that move.
 pub fn recover(site: &Site, network: &Network) -> Result<Record, String> {
     let file = site.dir.join(RECORD_FILE);
-    let record = match std::fs::read(&file) {
-        Ok(bytes) => {
-            Record::decode(&bytes).map_err(|_| format!("file \"{}\" is damaged", file.display()))?
-        }
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Record::default()),
-        Err(e) => return Err(format!("could not read file \"{}\": {e}", file.display())),
+    let unreadable = |e| format!("could not read file \"{}\": {e}", file.display());
+    let Some(bytes) = found(std::fs::read(&file)).map_err(unreadable)? else {
+        return Ok(Record::default());
     };
+    let record =
+        Record::decode(&bytes).map_err(|_| format!("file \"{}\" is damaged", file.display()))?;
     if let Some(identity) = site.identity().map_err(|e| e.to_string())?
         && record.is_due
         && plan::network(&record.settings, identity.member)?.is_same_place(network)

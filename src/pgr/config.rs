@@ -1,7 +1,7 @@
 //! `pgr config`: ALTER SYSTEM ... FOR GROUP, and the view `pg_replication_settings`.
 
 use crate::arguments::{ConfigAction, OneServer};
-use crate::connect::{NO_GROUP, identifier, literal};
+use crate::connect::NO_GROUP;
 use crate::environment::{self, wrong};
 use crate::members::Entry;
 use crate::new_member::during;
@@ -10,6 +10,7 @@ use crate::target::TargetServer;
 use local_group::Result;
 use local_group::libpq::{Connection, Row};
 use pgr_core::datadir::configuration::File;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
 use std::path::Path;
 
 /// ALTER SYSTEM takes each element of these as a value of its own. No catalog tells them, so
@@ -40,7 +41,7 @@ pub fn run(action: ConfigAction) -> Result<()> {
             let mut session = alter(server, &format!("RESET {}", parameter(&name)))?;
             let pending = format!(
                 "SELECT FROM pg_settings WHERE lower(name) = lower({}) AND pending_restart",
-                literal(&name)
+                escape_literal(&name)
             );
             if session.query(&pending).is_ok_and(|rows| !rows.is_empty()) {
                 print_restart(&name);
@@ -67,7 +68,7 @@ fn read(file: &Path) -> Result<String> {
 }
 
 fn parameter(name: &str) -> String {
-    identifier(&name.to_ascii_lowercase())
+    escape_identifier(&name.to_ascii_lowercase())
 }
 
 fn alter(server: OneServer, action: &str) -> Result<Connection> {
@@ -84,7 +85,7 @@ fn set(server: OneServer, name: &str, value: &str) -> Result<()> {
         true => elements(value, !lower.ends_with("_libraries")),
         false => vec![value.to_owned()],
     };
-    let values = Vec::from_iter(values.iter().map(|value| literal(value))).join(", ");
+    let values = Vec::from_iter(values.iter().map(|value| escape_literal(value))).join(", ");
     let session = alter(server, &format!("SET {} = {values}", parameter(name)))?;
     // The change is made. A role that may set a parameter need not be allowed to read the view.
     let all = settings(session).unwrap_or_default();

@@ -68,13 +68,3 @@ pub fn alter_at(member: &mut Connection, action: &str) -> Result<()> {
     let statement = format!("ALTER DATABASE {} {action}", name.text(0));
     member.execute(&statement).map_err(failed)
 }
-
-/// A name in double quotes.
-pub fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-/// A text in single quotes.
-pub fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}

@@ -2,6 +2,7 @@
 //! `NAME_FILE` names.
 
 use local_group::{LocalGroupError, Result};
+use pgr_core::datadir::typed::as_typed;
 use std::env::{self, VarError};
 use std::fmt::Display;
 use std::fs;
@@ -70,10 +71,8 @@ pub fn read(file: &Path) -> Result<String> {
 
 /// Without what editors add. Spaces stay, because a password may have them.
 fn as_meant(text: &str) -> String {
-    (text
-        .trim_start_matches('\u{feff}')
-        .trim_end_matches(['\r', '\n']))
-    .to_owned()
+    let text = String::from_utf8_lossy(as_typed(text.as_bytes()));
+    text.trim_end_matches(['\r', '\n']).to_owned()
 }
 
 /// The error for a variable or a flag.

@@ -47,7 +47,7 @@ pub fn serve(address: &str, connection: &str) -> Result<()> {
         .local_addr()
         .map_err(|e| LocalGroupError::new("listening", e))?;
     println!("listening on {bound}");
-    answer(&listener, target)
+    answer(listener, target)
 }
 
 pub fn listen(address: &str) -> Result<TcpListener> {
@@ -55,7 +55,8 @@ pub fn listen(address: &str) -> Result<TcpListener> {
         .map_err(|e| LocalGroupError::new(format!("listening on {address}"), e))
 }
 
-pub fn answer(listener: &TcpListener, mut target: TargetServer) -> ! {
+/// Returns only if it can't begin.
+pub fn answer(listener: TcpListener, mut target: TargetServer) -> Result<()> {
     target.conninfo = (target.conninfo)
         .with("connect_timeout", TIMEOUT.as_secs())
         .with("tcp_user_timeout", TIMEOUT.as_millis())
@@ -63,7 +64,7 @@ pub fn answer(listener: &TcpListener, mut target: TargetServer) -> ! {
     // The page waits for other members, and the metrics for other databases. Neither must delay a
     // balancer's check.
     let [pages, metrics, others] = [(); 3].map(|()| Member::spawn(target.clone()));
-    http::serve(listener, move |path| {
+    let Err(error) = http::serve(listener, move |path| {
         if path == "/alive" {
             return Response::text(200, "alive");
         }
@@ -76,7 +77,8 @@ pub fn answer(listener: &TcpListener, mut target: TargetServer) -> ! {
         let sent = requests.try_send((path.to_owned(), reply)).ok();
         sent.and_then(|()| answer.recv_timeout(ANSWER_TIMEOUT).ok())
             .unwrap_or_else(|| unavailable(path, "the server does not answer"))
-    })
+    });
+    Err(LocalGroupError::new("serving HTTP", error))
 }
 
 fn unavailable(path: &str, why: &str) -> Response {

@@ -1,21 +1,28 @@
 //! Serves one HTTP request on each connection. No client can make another one wait.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::convert::Infallible;
+use std::error::Error;
+use std::io;
+use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::{task, time};
 
-/// How long a client may take to send its request, and again to take the answer.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client may take to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a connection may last.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Further connections are closed at once.
 const CONNECTIONS_MAX: usize = 512;
-const HEAD_BYTES_MAX: usize = 64 * 1024;
-const HEADERS_MAX: usize = 256;
 /// Pause after a failed accept, such as for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
 /// Nothing in an answer may run or load anything.
-const POLICY: &str = "Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'\r\nX-Content-Type-Options: nosniff\r\nCache-Control: no-store";
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 
 pub struct Response {
     status: u16,
@@ -42,105 +49,58 @@ impl Response {
     }
 }
 
-/// Answers each request by its path, without the query.
+/// Answers each request by its path, without the query. `answer` may block.
 pub fn serve(
-    listener: &TcpListener,
+    listener: TcpListener,
     answer: impl Fn(&str) -> Response + Send + Sync + 'static,
-) -> ! {
+) -> io::Result<Infallible> {
     let answer = Arc::new(answer);
-    loop {
-        let Ok((stream, _)) = listener.accept() else {
-            std::thread::sleep(ACCEPT_PAUSE);
-            continue;
-        };
-        if Arc::strong_count(&answer) <= CONNECTIONS_MAX {
-            let answer = Arc::clone(&answer);
-            // A failure concerns only this client, whose connection it closes.
-            let _ = std::thread::Builder::new().spawn(move || exchange(&stream, &*answer));
-        }
-    }
-}
-
-fn exchange(stream: &TcpStream, answer: &impl Fn(&str) -> Response) -> io::Result<()> {
-    let mut client = Timed::new(stream);
-    let (mut head, mut length) = (vec![0; HEAD_BYTES_MAX], 0);
-    let (response, wants_body) = loop {
-        match client.read(&mut head[length..])? {
-            0 => return Ok(()),
-            read => length += read,
-        }
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut request = httparse::Request::new(&mut headers);
-        match request.parse(&head[..length]) {
-            Ok(httparse::Status::Complete(_)) => {
-                let path = request.path.and_then(|target| target.split('?').next());
-                break (
-                    answer(path.unwrap_or_default()),
-                    request.method != Some("HEAD"),
-                );
+    listener.set_nonblocking(true)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(async {
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        loop {
+            match listener.accept().await {
+                // A failure concerns only this client, whose connection it closes.
+                Ok((stream, _)) if Arc::strong_count(&answer) <= CONNECTIONS_MAX => {
+                    let exchange = exchange(stream, Arc::clone(&answer));
+                    tokio::spawn(time::timeout(CONNECTION_TIMEOUT, exchange));
+                }
+                Ok(_) => {}
+                Err(_) => time::sleep(ACCEPT_PAUSE).await,
             }
-            Ok(httparse::Status::Partial) if length < HEAD_BYTES_MAX => {}
-            Ok(httparse::Status::Partial) => {
-                break (Response::text(400, "the request is too long"), true);
-            }
-            Err(error) => break (Response::text(400, &error.to_string()), true),
         }
-    };
-    let Response {
-        status,
-        content_type,
-        body,
-    } = response;
-    let reason = match status {
-        200 => "OK",
-        400 => "Bad Request",
-        404 => "Not Found",
-        _ => "Service Unavailable",
-    };
-    let response = format!(
-        "HTTP/1.1 {status} {reason}\r\nContent-Type: {content_type}; charset=UTF-8\r\n{POLICY}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{}",
-        body.len(),
-        if wants_body { &body } else { "" }
-    );
-    let mut client = Timed::new(stream);
-    client.write_all(response.as_bytes())?;
-    // Closing with unread input would reset the connection, and the client could lose the answer.
-    stream.shutdown(Shutdown::Write)?;
-    io::copy(&mut client, &mut io::sink()).map(drop)
+    })
 }
 
-/// A connection with one deadline for all calls. A timeout of zero is an error, which ends the
-/// exchange.
-struct Timed<'s> {
-    stream: &'s TcpStream,
-    deadline: Instant,
-}
-
-impl Timed<'_> {
-    fn new(stream: &TcpStream) -> Timed<'_> {
-        let deadline = Instant::now() + CLIENT_TIMEOUT;
-        Timed { stream, deadline }
-    }
-
-    fn left(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
-    }
-}
-
-impl Read for Timed<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.stream.set_read_timeout(Some(self.left()))?;
-        self.stream.read(buffer)
-    }
-}
-
-impl Write for Timed<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream.set_write_timeout(Some(self.left()))?;
-        self.stream.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.stream.flush()
-    }
+async fn exchange(
+    stream: TcpStream,
+    answer: Arc<impl Fn(&str) -> Response + Send + Sync + 'static>,
+) -> hyper::Result<()> {
+    let service = service_fn(|request| {
+        let (answer, uri) = (Arc::clone(&answer), request.uri().clone());
+        async move {
+            let answer = task::spawn_blocking(move || answer(uri.path())).await?;
+            let response = hyper::Response::builder()
+                .status(answer.status)
+                .header(
+                    CONTENT_TYPE,
+                    format!("{}; charset=UTF-8", answer.content_type),
+                )
+                .header(CONTENT_SECURITY_POLICY, POLICY)
+                .header(X_CONTENT_TYPE_OPTIONS, "nosniff")
+                .header(CACHE_CONTROL, "no-store");
+            Ok::<_, Box<dyn Error + Send + Sync>>(response.body(answer.body)?)
+        }
+    });
+    http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIMEOUT)
+        .keep_alive(false)
+        .half_close(true)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service)
+        .await
 }

@@ -1,9 +1,9 @@
 //! What `pgr status` finds in the databases of a member.
 
-use crate::connect::identifier;
 use crate::report::Report;
 use local_group::libpq::{Connection, Result};
 use local_group::{indexes, scope};
+use postgres_protocol::escape::escape_identifier;
 use std::collections::BTreeSet;
 
 const FACTS: &str = "SELECT to_regproc('pg_stat_get_replication_comparisons') IS NOT NULL,
@@ -50,7 +50,7 @@ impl Inspection {
 
     fn add_all(&mut self, member: &mut Connection, id: u16) -> Result<()> {
         for database in scope::databases(member)? {
-            let name = identifier(&database.name);
+            let name = escape_identifier(&database.name);
             if database.is_local() && !database.is_declared_local {
                 self.local.push(format!(
                     "database {name}; restore its dump into a new database to share it, \

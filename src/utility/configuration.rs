@@ -16,6 +16,7 @@ use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::codec::Codec;
 use pgr_core::datadir::configuration::{Change, File, fits_file, is_own, line_with_file};
+use pgr_core::datadir::typed::as_typed;
 use pgr_core::mode::Release;
 use pgr_core::writeset::key::KEY_CHECK_FROM_LOCK;
 use std::ffi::CStr;
@@ -212,8 +213,7 @@ fn rules(file: File, value: Option<&CStr>) -> Result<Change> {
         let message = format!("permission denied to change {name}");
         return Err(PgError::new("42501", message));
     }
-    let text = value.unwrap_or_default().to_bytes();
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let text = as_typed(value.unwrap_or_default().to_bytes());
     if let Some(number) = line_with_file(text) {
         let message = format!("line {number} of {name} refers to another file");
         return Err(PgError::new("0A000", message)

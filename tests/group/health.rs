@@ -172,7 +172,7 @@ fn no_client_and_no_server_holds_up_an_answer() {
     });
     assert_eq!(health.get("/writable?from=balancer").0, 200);
     assert_eq!(health.get("/a b").0, 400);
-    assert_eq!(health.get(&"/".repeat(100_000)).0, 400);
+    assert_eq!(health.get(&"/".repeat(100_000)).0, 414);
 
     server.signal_all(Signal::SIGSTOP).expect("pause");
     let answer = health.get("/writable");

@@ -81,7 +81,10 @@ fn a_copy_takes_a_timeline_whatever_interrupts_its_first_start() {
     group.execute(1, "INSERT INTO t VALUES (1)");
     // The first start fails once the label is gone, the second one in the checkpoint on the new
     // timeline.
-    for (obstacle, histories) in [("base/5/99999_init", 0), ("pg_group.state.tmp", 1)] {
+    for (obstacle, histories) in [
+        ("base/5/99999_init", 0),
+        ("pgsql_tmp.new.pg_group.state", 1),
+    ] {
         let obstacle = copy.data.join(obstacle);
         std::fs::create_dir(&obstacle).expect("a folder");
         copy.start(TIMEOUT).expect_err("an obstacle");

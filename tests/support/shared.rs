@@ -5,8 +5,9 @@
 
 use super::incidents::has_declarations;
 use super::watch;
-use local_group::group::{Beginning, quote};
+use local_group::group::Beginning;
 use local_group::{LocalGroup, UpOptions};
+use postgres_protocol::escape::escape_identifier;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::process::{Child, Command, Stdio};
@@ -131,7 +132,10 @@ fn empty(group: &LocalGroup) -> Result<(), Box<dyn std::error::Error>> {
         ("rolname FROM pg_roles", "ROLE", ""),
     ] {
         for row in client.query(&format!("SELECT {names} WHERE oid >= 16384"), &[])? {
-            client.batch_execute(&format!("DROP {kind} {} {options}", quote(row.get(0))))?;
+            client.batch_execute(&format!(
+                "DROP {kind} {} {options}",
+                escape_identifier(row.get(0))
+            ))?;
         }
     }
     Ok(())

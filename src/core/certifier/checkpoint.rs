@@ -29,7 +29,6 @@ use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::slice::ChunksExact;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"PGRS");
@@ -42,38 +41,21 @@ const TURN_BYTES: usize = 24 + 4 * RESERVED_RELATIONS_MAX;
 const COMMIT_BYTES: usize = 8;
 
 /// The bytes are not a state from which this server can continue.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DecodeError {
     /// The magic number, the length or the checksum is wrong.
+    #[error("the certification state is damaged")]
     Damaged,
     /// Format version that this server does not know.
+    #[error("the certification state has format version {0}, this server knows {VERSION}")]
     Version(u32),
     /// `keys_max` of the checkpoint, which differs from this server's. All members need the same.
+    #[error("the certification state was made under a bound of {0} keys, not this server's")]
     Bound(u64),
     /// The checksum is right, but the contents contradict each other. The text names the part.
+    #[error("the certification state contradicts itself: {0}")]
     Inconsistent(&'static str),
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Damaged => write!(f, "the certification state is damaged"),
-            Self::Version(version) => write!(
-                f,
-                "the certification state has format version {version}, this server knows {VERSION}"
-            ),
-            Self::Bound(bound) => write!(
-                f,
-                "the certification state was made under a bound of {bound} keys, not this server's"
-            ),
-            Self::Inconsistent(what) => {
-                write!(f, "the certification state contradicts itself: {what}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 impl Certifier {
     /// Appends the state to `out`.

@@ -43,7 +43,6 @@ use crate::limits::RESERVED_RELATIONS_MAX;
 use crate::locks::directory::{Claim, Order};
 use crate::locks::key::Lock;
 use bytes::Bytes;
-use std::fmt;
 
 /// Size of the envelope.
 pub const ENVELOPE_BYTES: usize = 32;
@@ -203,30 +202,18 @@ pub enum Message {
 
 /// Reason why a message can't be decoded. It is the same on every member, so all of them skip the
 /// message. A wrong version is the exception, because other members may be able to read it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MessageError {
     /// The message is too short or too long for its kind.
+    #[error("group message of {0} bytes")]
     Length(usize),
     /// The message has another version.
+    #[error("group message of version {0}, this server knows {VERSION}")]
     Version(u8),
     /// The kind is unknown.
+    #[error("group message of unknown kind {0}")]
     Kind(u8),
 }
-
-impl fmt::Display for MessageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Length(n) => write!(f, "group message of {n} bytes"),
-            Self::Version(v) => write!(
-                f,
-                "group message of version {v}, this server knows {VERSION}"
-            ),
-            Self::Kind(k) => write!(f, "group message of unknown kind {k}"),
-        }
-    }
-}
-
-impl std::error::Error for MessageError {}
 
 /// Encodes [`Message::Changeset`].
 #[must_use]

@@ -1,8 +1,9 @@
 //! `replication_gcs` in `postgresql.auto.conf`, which PostgreSQL lets other programs change.
 
+use super::missing::found;
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 /// The file in the data directory.
@@ -28,10 +29,9 @@ pub fn reset(data_dir: &Path, setting: &str) -> io::Result<()> {
 /// Takes the value of the original out of a copy that does not run yet.
 pub fn reset_gcs(data_dir: &Path) -> io::Result<()> {
     let file = data_dir.join(NAME);
-    match fs::read(&file) {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-        read => fs::write(file, without(SETTING, &read?)),
-    }
+    found(fs::read(&file))?.map_or(Ok(()), |content| {
+        fs::write(file, without(SETTING, &content))
+    })
 }
 
 /// The setting as a line of a configuration file.
@@ -65,10 +65,7 @@ pub fn names(content: &[u8]) -> BTreeSet<String> {
 }
 
 fn read(data_dir: &Path) -> io::Result<Vec<u8>> {
-    match fs::read(data_dir.join(NAME)) {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        read => read,
-    }
+    Ok(found(fs::read(data_dir.join(NAME)))?.unwrap_or_default())
 }
 
 fn first_word(line: &[u8]) -> &[u8] {

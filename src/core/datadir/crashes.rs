@@ -6,10 +6,11 @@
 //! `pg_group/crashes`.
 
 use super::group_file::{DIR, replace};
+use super::missing::found;
 use crate::ids::Gid;
 use crate::limits::HELPERS_MAX;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
 const MARKS: &str = "applying";
@@ -52,10 +53,7 @@ impl CrashMark {
 }
 
 fn read_marks(data_dir: &Path, name: &str) -> io::Result<Vec<CrashMark>> {
-    let bytes = match fs::read(data_dir.join(DIR).join(name)) {
-        Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
-        read => read?,
-    };
+    let bytes = found(fs::read(data_dir.join(DIR).join(name)))?.unwrap_or_default();
     let (marks, _) = bytes.as_chunks::<MARK_BYTES>();
     let marks = marks.iter().map(|mark| CrashMark::decode(mark));
     Ok(marks.filter(|mark| *mark != CrashMark::default()).collect())
@@ -71,10 +69,7 @@ pub fn open_marks(data_dir: &Path) -> io::Result<File> {
 /// Forgets all crashes, because the data begins in another group.
 pub fn forget(data_dir: &Path) -> io::Result<()> {
     for name in [MARKS, CRASHES] {
-        match fs::remove_file(data_dir.join(DIR).join(name)) {
-            Err(e) if e.kind() != ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
+        found(fs::remove_file(data_dir.join(DIR).join(name)))?;
     }
     Ok(())
 }

@@ -8,11 +8,13 @@
 //! commit record before the redo point of the newest completed checkpoint. So the GID of the data
 //! is the highest GID in the file and in the commit records that redo reads.
 
+use super::missing::found;
 use crate::ids::{Gid, GroupId, Oid};
 use crate::limits::GROUP_NAME_BYTES_MAX;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 /// File name in the data directory.
@@ -144,11 +146,8 @@ impl State {
 
     /// Reads the file of a data directory. Returns `None` if it does not exist.
     pub fn read(data_dir: &Path) -> Result<Option<State>, Error> {
-        match fs::read(data_dir.join(NAME)) {
-            Ok(bytes) => State::decode(&bytes).map(Some),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(e) => Err(e.into()),
-        }
+        let bytes = found(fs::read(data_dir.join(NAME)))?;
+        bytes.map(|bytes| State::decode(&bytes)).transpose()
     }
 
     /// Replaces the file. Only one process may do this at a time.
@@ -157,21 +156,34 @@ impl State {
     }
 }
 
+/// The mode of a file that only its owner may read, whatever the data directory allows.
+pub const PRIVATE: u32 = 0o600;
+
 /// Replaces a file in the data directory atomically and durably.
 pub fn replace(data_dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
-    let temporary = data_dir.join(format!("{name}.tmp"));
-    let mut file = File::create(&temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    drop(file);
-    fs::rename(&temporary, data_dir.join(name))?;
-    File::open(data_dir)?.sync_all()
+    replace_with_mode(&data_dir.join(name), content, 0o666)
+}
+
+/// Likewise any file. The umask applies to its mode.
+pub fn replace_with_mode(file: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let file = Path::new(".").join(file);
+    let (folder, name) =
+        (file.parent().zip(file.file_name())).ok_or(io::ErrorKind::InvalidInput)?;
+    // Base backups leave out a file whose name begins like this.
+    let temporary = folder.join("pgsql_tmp.new").with_added_extension(name);
+    // One that a crash has left may have another mode.
+    found(fs::remove_file(&temporary))?;
+    let mut new = (File::options().write(true).create_new(true).mode(mode)).open(&temporary)?;
+    new.write_all(content)?;
+    new.sync_all()?;
+    fs::rename(&temporary, &file)?;
+    File::open(folder)?.sync_all()
 }
 
 /// Removes a file durably, if it exists.
 pub fn remove_file(folder: &Path, name: impl AsRef<Path>) -> io::Result<()> {
     let file = folder.join(name);
-    let removed = super::missing::found(fs::remove_file(&file))?;
+    let removed = found(fs::remove_file(&file))?;
     removed.map_or(Ok(()), |()| {
         File::open(file.parent().unwrap_or(folder))?.sync_all()
     })
@@ -187,10 +199,7 @@ pub fn exists(data_dir: &Path) -> bool {
 /// a group.
 pub fn remove(data_dir: &Path) -> io::Result<()> {
     for name in [DATABASES, NAME] {
-        match fs::remove_file(data_dir.join(name)) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
+        found(fs::remove_file(data_dir.join(name)))?;
     }
     File::open(data_dir)?.sync_all()
 }

@@ -4,9 +4,10 @@
 //! that still connect here take it for a member, and their commits would exist nowhere else.
 
 use super::group_file::replace;
+use super::missing::found;
 use crate::ids::{GroupId, Oid};
 use std::fmt::Write as _;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -62,13 +63,12 @@ impl Left {
 
     /// Reads the file of a data directory. Returns `None` if it does not exist.
     pub fn read(data_dir: &Path) -> io::Result<Option<Left>> {
-        match fs::read_to_string(data_dir.join(NAME)) {
-            Ok(text) => Left::decode(&text)
-                .map(Some)
-                .ok_or_else(|| io::Error::other("the file is damaged")),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(e) => Err(e),
-        }
+        let decode = |text: String| {
+            Left::decode(&text).ok_or_else(|| io::Error::other("the file is damaged"))
+        };
+        found(fs::read_to_string(data_dir.join(NAME)))?
+            .map(decode)
+            .transpose()
     }
 
     /// Replaces the file.
@@ -79,11 +79,7 @@ impl Left {
 
 /// Removes the file, because the database is independent now.
 pub fn remove(data_dir: &Path) -> io::Result<()> {
-    match fs::remove_file(data_dir.join(NAME)) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
-    File::open(data_dir)?.sync_all()
+    super::group_file::remove_file(data_dir, NAME)
 }
 
 #[cfg(test)]

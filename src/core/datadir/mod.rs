@@ -19,3 +19,4 @@ pub mod room;
 pub mod small_bounds;
 pub mod stocks;
 pub mod timeline;
+pub mod typed;

@@ -21,11 +21,7 @@ const BEGUN: &str = "begun";
 pub struct Postponed(PathBuf);
 
 fn work_of(path: &Path) -> Option<Work> {
-    let digits = path.file_stem()?.to_str()?;
-    let bytes = (0..digits.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
-    Work::decoded(&bytes.collect::<Option<Vec<u8>>>()?)
+    Work::decoded(&hex::decode(path.file_stem()?.to_str()?).ok()?)
 }
 
 impl Postponed {
@@ -36,9 +32,7 @@ impl Postponed {
     }
 
     fn path(&self, work: Work) -> PathBuf {
-        self.0.join(String::from_iter(
-            work.encoded().iter().map(|byte| format!("{byte:02x}")),
-        ))
+        self.0.join(hex::encode(work.encoded()))
     }
 
     /// Adds work. Only an index can be wrong without it, so only that is flushed.

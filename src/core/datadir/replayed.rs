@@ -5,7 +5,7 @@
 //! An id is durable before the helper begins, so the file has the id of every such commit in WAL.
 //! The oldest ids are removed when there are too many.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
@@ -32,12 +32,7 @@ pub fn add(dir: &Path, xids: &[u64]) -> io::Result<()> {
     let mut kept = read(dir)?;
     kept.extend(xids);
     kept.drain(..kept.len() - KEPT);
-    let new = dir.join(format!("{NAME}.new"));
-    let mut file = File::create(&new)?;
-    file.write_all(&bytes(&kept))?;
-    file.sync_all()?;
-    fs::rename(&new, &path)?;
-    File::open(dir)?.sync_all()
+    super::group_file::replace(dir, NAME, &bytes(&kept))
 }
 
 /// Whether the file has an id.
@@ -56,6 +51,7 @@ fn read(dir: &Path) -> io::Result<Vec<u64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     #[test]
     fn ids_are_found_until_there_are_too_many() {

@@ -1,5 +1,6 @@
 //! Whether the file systems have room for the copy of a database.
 
+use super::missing::found;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
@@ -43,9 +44,8 @@ impl Needs {
 
     /// Adds a copy of the folder `from`, if that exists, below `into`. Returns its size.
     pub fn add_copy(&mut self, from: &Path, into: &Path) -> io::Result<u64> {
-        let entries = match fs::read_dir(from) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-            entries => entries.map_err(about(from))?,
+        let Some(entries) = found(fs::read_dir(from)).map_err(about(from))? else {
+            return Ok(0);
         };
         // A checkpoint may remove the file of a dropped table meanwhile.
         let sizes = entries.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));

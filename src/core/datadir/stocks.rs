@@ -4,9 +4,10 @@
 //! of all that, little endian. Without it, sequences only have gaps.
 
 use super::group_file::{DIR, replace};
+use super::missing::found;
 use crate::codec::Codec;
 use crate::ids::{Incarnation, MemberId};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -23,12 +24,10 @@ pub fn write(data_dir: &Path, by: (MemberId, Incarnation), content: &[u8]) -> io
 /// for good afterwards: a second reader could hand out its values again.
 pub fn take(data_dir: &Path, by: (MemberId, Incarnation)) -> io::Result<Option<Vec<u8>>> {
     let dir = data_dir.join(DIR);
-    let bytes = match fs::read(dir.join(NAME)) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        bytes => bytes?,
+    let Some(bytes) = found(fs::read(dir.join(NAME)))? else {
+        return Ok(None);
     };
-    fs::remove_file(dir.join(NAME))?;
-    File::open(dir)?.sync_all()?;
+    super::group_file::remove_file(&dir, NAME)?;
     let writer = (by.0, Incarnation(by.1.0.wrapping_sub(1)));
     Ok(bytes
         .split_last_chunk()

@@ -3,6 +3,7 @@
 
 use crate::codec::{Codec, fields};
 use crate::datadir::group_file;
+use crate::datadir::missing::found;
 use crate::ids::{Gid, GroupId};
 use std::io;
 use std::path::Path;
@@ -37,9 +38,8 @@ fields!(SlotMark {
 impl SlotMark {
     /// Reads the mark in a slot's folder, if there is one.
     pub fn read(folder: &Path) -> io::Result<Option<SlotMark>> {
-        let bytes = match std::fs::read(folder.join(NAME)) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read?,
+        let Some(bytes) = found(std::fs::read(folder.join(NAME)))? else {
+            return Ok(None);
         };
         let mark = <(Vec<u8>, u32)>::decoded(&bytes)
             .filter(|(content, sum)| crc32fast::hash(content) == *sum)

@@ -16,7 +16,6 @@ use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use crate::limits::{KEEPALIVE_TICKS, SECRET_BYTES};
 use crate::moving::transfer::{Frame, GUEST_PREFIX};
 use bytes::{Bytes, BytesMut};
-use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -33,27 +32,18 @@ const PAUSE_TICKS: u32 = 5;
 pub type Seeds<'a> = &'a dyn Fn() -> Vec<String>;
 
 /// Reason why the server did not become a member.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The group will never accept this copy or this build. The text is the reason.
+    #[error("the group refused this server: {0}")]
     Refused(String),
     /// The caller has ended the attempt.
+    #[error("stopped while joining")]
     Stopped,
     /// The server's own files can't be used.
+    #[error(transparent)]
     Start(StartError),
 }
-
-impl fmt::Display for JoinError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            JoinError::Refused(why) => write!(f, "the group refused this server: {why}"),
-            JoinError::Stopped => f.write_str("stopped while joining"),
-            JoinError::Start(e) => e.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for JoinError {}
 
 impl<E: Into<StartError>> From<E> for JoinError {
     fn from(e: E) -> JoinError {

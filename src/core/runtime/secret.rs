@@ -4,50 +4,31 @@
 //! it.
 
 use super::nonce::Nonces;
+use crate::datadir::group_file::{self, PRIVATE};
+use crate::datadir::typed::as_typed;
 use crate::gcs::egcs::secret::Secret;
 use crate::limits::SECRET_BYTES;
-use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Reason why the secret can't be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     /// The file can't be read or created.
+    #[error(transparent)]
     Io(io::Error),
     /// Other users have rights on the file. The value is its mode.
+    #[error(
+        "its mode is {0:04o}, but only its owner may have rights on it (0600), or if that is root, its group may read it (0640)"
+    )]
     Open(u32),
     /// The content is not a secret.
+    #[error("its lines do not consist of {} hexadecimal digits", 2 * SECRET_BYTES)]
     Content,
 }
 
-impl fmt::Display for SecretError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SecretError::Io(e) => e.fmt(f),
-            SecretError::Open(mode) => {
-                write!(
-                    f,
-                    "its mode is {mode:04o}, but only its owner may have rights on it (0600), or if that is root, its group may read it (0640)"
-                )
-            }
-            SecretError::Content => {
-                write!(
-                    f,
-                    "its lines do not consist of {} hexadecimal digits",
-                    2 * SECRET_BYTES
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for SecretError {}
-
-/// What some editors put before the text.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// What lies behind this size in a file does not count.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -89,7 +70,7 @@ pub fn load(path: &Path) -> Result<Vec<Secret>, SecretError> {
 
 /// Parses the content of a secret file: the secret, and those that are accepted beside it.
 pub fn parse(text: &[u8]) -> Result<Vec<Secret>, SecretError> {
-    let text = text.trim_prefix(BYTE_ORDER_MARK);
+    let text = as_typed(text);
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let secrets: Option<Vec<Secret>> = lines.filter(|l| !l.is_empty()).map(secret).collect();
     secrets
@@ -99,13 +80,7 @@ pub fn parse(text: &[u8]) -> Result<Vec<Secret>, SecretError> {
 
 fn secret(digits: &[u8]) -> Option<Secret> {
     let mut secret = [0; SECRET_BYTES];
-    if digits.len() != 2 * SECRET_BYTES {
-        return None;
-    }
-    for (byte, pair) in secret.iter_mut().zip(digits.as_chunks::<2>().0) {
-        let digit = |d: u8| char::from(d).to_digit(16);
-        *byte = u8::try_from(digit(pair[0])? << 4 | digit(pair[1])?).ok()?;
-    }
+    hex::decode_to_slice(digits, &mut secret).ok()?;
     Some(secret)
 }
 
@@ -116,31 +91,29 @@ pub fn create(path: &Path) -> Result<(), SecretError> {
 
 /// The file with the former secret of a change that has not ended; see
 /// [`crate::gcs::egcs::rotation`]. No base backup has it.
-fn former_file(data: &Path) -> PathBuf {
-    data.join("pgsql_tmp.former_secret")
-}
+const FORMER: &str = "pgsql_tmp.former_secret";
 
 /// That secret, if a data directory has one.
 #[must_use]
 pub fn load_former(data: &Path) -> Option<Secret> {
-    load(&former_file(data)).ok()?.first().copied()
+    load(&data.join(FORMER)).ok()?.first().copied()
 }
 
 /// Replaces that secret in one step, or removes it.
 pub fn store_former(data: &Path, former: Option<Secret>) -> Result<(), SecretError> {
-    let (file, remove) = (
-        former_file(data),
-        |file: &Path| match std::fs::remove_file(file) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(SecretError::Io(e)),
-            _ => Ok(()),
-        },
-    );
-    let Some(former) = former else {
-        return remove(&file);
-    };
-    let temporary = file.with_added_extension("new");
-    remove(&temporary).and_then(|()| store(&temporary, &[former]))?;
-    std::fs::rename(temporary, file).map_err(SecretError::Io)
+    match former {
+        Some(former) => replace(&data.join(FORMER), &[former]),
+        None => group_file::remove_file(data, FORMER).map_err(SecretError::Io),
+    }
+}
+
+/// Replaces the secrets in a file, in one step.
+pub fn replace(path: &Path, secrets: &[Secret]) -> Result<(), SecretError> {
+    group_file::replace_with_mode(path, text(secrets).as_bytes(), PRIVATE).map_err(SecretError::Io)
+}
+
+fn text(secrets: &[Secret]) -> String {
+    String::from_iter(secrets.iter().map(|secret| hex::encode(secret) + "\n"))
 }
 
 /// A new secret.
@@ -150,18 +123,13 @@ pub fn random() -> io::Result<Secret> {
 
 /// Writes secrets to a file, which must not exist yet, and makes them durable.
 pub fn store(path: &Path, secrets: &[Secret]) -> Result<(), SecretError> {
-    let mut text = String::new();
-    for secret in secrets {
-        text.extend(secret.iter().map(|b| format!("{b:02x}")));
-        text.push('\n');
-    }
     let write = || {
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
-            .mode(0o600)
+            .mode(PRIVATE)
             .open(path)?;
-        file.write_all(text.as_bytes())?;
+        file.write_all(text(secrets).as_bytes())?;
         file.sync_all()
     };
     write().map_err(SecretError::Io)

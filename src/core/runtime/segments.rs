@@ -11,10 +11,10 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use std::fs::{self, File, OpenOptions};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::{fmt, io};
 
 /// Number of zero bytes that are written and synced at once. A larger value would delay the log's
 /// own sync. It would also create large page-cache folios, which make each later small write
@@ -225,7 +225,8 @@ fn failure(segment: u64, error: io::Error) -> LogFailure {
 }
 
 /// An error after which the group log can't be written.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("could not {doing} group log file \"{file}\": {error}")]
 pub struct LogFailure {
     /// Name of the file in the log's directory.
     pub file: String,
@@ -234,12 +235,3 @@ pub struct LogFailure {
     /// The error of the system.
     pub error: io::Error,
 }
-
-impl fmt::Display for LogFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LogFailure { file, doing, error } = self;
-        write!(f, "could not {doing} group log file \"{file}\": {error}")
-    }
-}
-
-impl std::error::Error for LogFailure {}

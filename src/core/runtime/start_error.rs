@@ -4,46 +4,34 @@ use crate::gcs::egcs;
 use crate::gcs::egcs::members::IdentityError;
 use crate::gcs::egcs::recover::LogError;
 use crate::ids::MemberId;
-use std::{fmt, io};
+use std::io;
 
 /// Reason why a member can't start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Its identity can't be used.
+    #[error(transparent)]
     Identity(IdentityError),
     /// The server has no identity, or has not joined a group yet.
+    #[error("this server is no member of a group")]
     Stranger,
     /// The group reaches this member at another address than the configured one. Either the member
     /// was moved, or this is a copy and the original may still run there.
+    #[error("member {0} of the group listens at {1}, but another address is configured")]
     Moved(MemberId, String),
     /// The member has forgotten something, for this reason.
+    #[error("{0}")]
     Renounced(String),
     /// Its log can't be used.
+    #[error(transparent)]
     Log(LogError),
     /// The engine can't start from the log.
+    #[error(transparent)]
     Engine(egcs::StartError),
     /// Another system error. The text is the operation that failed.
+    #[error("could not {0}: {1}")]
     Io(String, io::Error),
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StartError::Identity(e) => e.fmt(f),
-            StartError::Stranger => f.write_str("this server is no member of a group"),
-            StartError::Moved(member, known) => write!(
-                f,
-                "member {member} of the group listens at {known}, but another address is configured"
-            ),
-            StartError::Renounced(why) => f.write_str(why),
-            StartError::Log(e) => e.fmt(f),
-            StartError::Engine(e) => e.fmt(f),
-            StartError::Io(what, e) => write!(f, "could not {what}: {e}"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 impl StartError {
     /// Whether the member's own files are lost or damaged, so that the server can only join under a

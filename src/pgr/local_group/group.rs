@@ -3,8 +3,8 @@
 use super::server::{StopMode, wait_closely};
 use super::{Account, LocalGroupError, Result, Server, db_error, status};
 use pgr_core::datadir::{auto_conf, join_signal};
+use postgres_protocol::escape::{escape_identifier, escape_literal};
 use std::fmt::Write as _;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -129,18 +129,8 @@ impl LocalGroup {
         let account = Account::for_dir(&dir)?;
         account.own(&dir)?;
         let bin = reachable_programs(&options.bin, &dir, &account)?;
-        let mut key = [0u8; pgr_core::limits::SECRET_BYTES];
-        std::fs::File::open("/dev/urandom")
-            .and_then(|mut f| std::io::Read::read_exact(&mut f, &mut key))
-            .map_err(|e| LocalGroupError::new("making the group secret", e))?;
         let secret = dir.join("secret");
-        let text: String = key.iter().map(|b| format!("{b:02x}")).collect();
-        std::fs::OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&secret)
-            .and_then(|mut f| std::io::Write::write_all(&mut f, text.as_bytes()))
+        pgr_core::runtime::secret::create(&secret)
             .map_err(|e| LocalGroupError::new(format!("writing {}", secret.display()), e))?;
         account.own(&secret)?;
         let group = LocalGroup {
@@ -264,11 +254,11 @@ impl LocalGroup {
 
     /// The statement that gives each member another `replication_gcs`.
     pub fn set_gcs(&self, value: impl Fn(&Server) -> String) -> String {
-        let of = |s| format!("'{}' FOR MEMBER {}", value(s).replace('\'', "''"), s.number);
+        let of = |s| format!("{} FOR MEMBER {}", escape_literal(&value(s)), s.number);
         let values: Vec<String> = self.servers.iter().map(of).collect();
-        let database = self.database.replace('"', "\"\"");
+        let database = escape_identifier(&self.database);
         format!(
-            "ALTER DATABASE \"{database}\" SET REPLICATION GCS {}",
+            "ALTER DATABASE {database} SET REPLICATION GCS {}",
             values.join(", ")
         )
     }
@@ -315,7 +305,7 @@ impl LocalGroup {
             Beginning::FilledServer => ("SYSTEM".into(), &*self.database),
             Beginning::EmptyServer => ("SYSTEM".into(), "postgres"),
             Beginning::OneDatabase => (
-                format!("DATABASE {}", quote(&self.database)),
+                format!("DATABASE {}", escape_identifier(&self.database)),
                 &*self.database,
             ),
         };
@@ -325,7 +315,7 @@ impl LocalGroup {
         say(&format!("member 1: starting group {}", self.group));
         let start = format!(
             "ALTER {what} START REPLICATION IN GROUP {}",
-            quote(&self.group)
+            escape_identifier(&self.group)
         );
         let notices = server.notices_of(session, "starting replication", &start)?;
         notices
@@ -346,7 +336,7 @@ impl LocalGroup {
         say: &mut dyn FnMut(&str),
     ) -> Result<()> {
         if self.database != "postgres" {
-            let create = format!("CREATE DATABASE {}", quote(&self.database));
+            let create = format!("CREATE DATABASE {}", escape_identifier(&self.database));
             server.execute("postgres", "creating the database", &create)?;
         }
         let url = server.url(&self.database);
@@ -530,11 +520,6 @@ impl LocalGroup {
     pub fn running(&self) -> impl Iterator<Item = &Server> {
         self.servers.iter().filter(|s| s.pid().is_some())
     }
-}
-
-/// Quotes an SQL identifier.
-pub fn quote(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// The folder of programs that the account can run. That is `bin`, or a copy in the group's folder

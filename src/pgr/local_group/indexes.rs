@@ -5,10 +5,10 @@
 //! and all hash indexes, are searched for every value that their keys have now. GiST, SP-GiST and
 //! GIN indexes are searched once, with a condition that reads them as a whole.
 
-use super::group::quote;
 use super::libpq::{self, Connection, Row};
 use super::owner::{RIGHTS, Rights};
 use super::{LocalGroupError, Result};
+use postgres_protocol::escape::escape_identifier;
 
 struct Index {
     name: String,
@@ -113,7 +113,11 @@ fn list(snapshot: &mut Connection) -> libpq::Result<Vec<Index>> {
         let keys: Vec<_> = rows.iter().map(|row| (row.text(4), row.text(8))).collect();
         let (rights, table) = (
             Rights::parse(row.get(7)),
-            format!("ONLY {}.{}", quote(schema), quote(table)),
+            format!(
+                "ONLY {}.{}",
+                escape_identifier(schema),
+                escape_identifier(table)
+            ),
         );
         let lend = |query: &dyn Fn(&str) -> String| {
             let (first, query) = rights.lend(&table, query);
@@ -139,7 +143,7 @@ fn list(snapshot: &mut Connection) -> libpq::Result<Vec<Index>> {
             ("gin", "gin_trgm_ops") => count("LIKE '%'"),
             _ => Vec::new(),
         };
-        let name = format!("{}.{}", quote(schema), quote(name));
+        let name = format!("{}.{}", escape_identifier(schema), escape_identifier(name));
         Index { name, searches }
     };
     let is_same = |a: &Row, b: &Row| (a.text(0), a.text(2)) == (b.text(0), b.text(2));

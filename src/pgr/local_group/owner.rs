@@ -44,14 +44,14 @@ impl Rights {
         };
         // The view spares the owner privileges and row security. A body in quotes is parsed when it
         // runs, which may call a user's code, too.
-        let body = query("pg_temp.rows").replace('\'', "''");
+        let body = postgres_protocol::escape::escape_literal(&query("pg_temp.rows"));
         let first = format!(
             "SET LOCAL event_triggers = off; SET LOCAL check_function_bodies = off;
              SET LOCAL restrict_nonsystem_relation_kind = 'foreign-table';
              CREATE TEMPORARY VIEW rows AS SELECT * FROM {table};
              GRANT SELECT ON pg_temp.rows TO {owner};
              CREATE FUNCTION pg_temp.as_owner(OUT text, OUT text) RETURNS SETOF record
-                 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS '{body}';
+                 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS {body};
              ALTER FUNCTION pg_temp.as_owner() OWNER TO {owner}; {READ_ONLY}"
         );
         (first, "SELECT * FROM pg_temp.as_owner()".into())

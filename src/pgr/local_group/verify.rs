@@ -1,7 +1,6 @@
 //! Compares all members: the schema; the rows of each table, whatever their physical order; the
 //! values of sequences; and what indexes find. Then checks the storage of each.
 
-use super::group::quote;
 use super::libpq::{self, Connection, Row};
 use super::owner::{NEEDS_SUPERUSER, RIGHTS, Rights};
 use super::report::Report;
@@ -9,6 +8,7 @@ use super::row_merge::Merge;
 use super::server::{Server, pause_briefly};
 use super::{LocalGroup, LocalGroupError, Result, catalogs, indexes, scope, storage};
 use pgr_core::row::text;
+use postgres_protocol::escape::escape_identifier;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -227,7 +227,7 @@ pub fn compare_databases(
             if database.is_local() {
                 local.push(format!(
                     "database {} of member {member}",
-                    quote(&database.name)
+                    escape_identifier(&database.name)
                 ));
             } else if database.is_replicated
                 && !database.is_current
@@ -241,12 +241,14 @@ pub fn compare_databases(
     all.local.extend(local);
     for (name, takes_connections) in others {
         if !takes_connections {
-            all.unchecked
-                .push(format!("database {} takes no connections", quote(&name)));
+            all.unchecked.push(format!(
+                "database {} takes no connections",
+                escape_identifier(&name)
+            ));
             continue;
         }
         let report = compare_members(reach(Some(&name))?, timeout)?;
-        let named = |line: &String| format!("database {}: {line}", quote(&name));
+        let named = |line: &String| format!("database {}: {line}", escape_identifier(&name));
         let is_new = |line: &&String| !all.unreached.contains(line);
         let unreached = report.unreached.iter().filter(is_new);
         all.differences
@@ -422,7 +424,11 @@ fn list_tables(snapshot: &mut Connection) -> libpq::Result<Vec<Row>> {
 }
 
 fn name_of(relation: &Row) -> String {
-    format!("{}.{}", quote(relation.text(0)), quote(relation.text(1)))
+    format!(
+        "{}.{}",
+        escape_identifier(relation.text(0)),
+        escape_identifier(relation.text(1))
+    )
 }
 
 /// Finds out how to print the tables of [`list_tables`], and adds those of large objects.

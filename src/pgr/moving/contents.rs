@@ -1,8 +1,8 @@
 //! Compares the two ends, and carries over what logical replication does not.
 
 use super::end::MoveSide;
-use crate::connect::literal;
 use local_group::{LocalGroupError, Result};
+use postgres_protocol::escape::escape_literal;
 
 /// The tables that a publication of all tables has.
 pub const TABLES: &str = "SELECT oid::regclass FROM pg_class
@@ -40,7 +40,7 @@ pub fn carry_sequences(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
         let call = "format('SELECT setval(%L, %L, %L)'";
         format!(
             "SELECT {call}, {}, last_value, is_called) FROM {name}",
-            literal(name)
+            escape_literal(name)
         )
     };
     // Clients wait meanwhile, so many share a round trip.

@@ -1,11 +1,12 @@
 //! The database at one end of a move.
 
-use crate::connect::{connect, identifier};
+use crate::connect::connect;
 use crate::members::Ways;
 use crate::new_member::during;
 use crate::wait::POLL_INTERVAL;
 use local_group::libpq::{Connection, Row};
 use local_group::{LocalGroupError, Result};
+use postgres_protocol::escape::escape_identifier;
 use std::time::{Duration, Instant};
 
 /// Both ends show values as the same text, and no limit for applications ends a step.
@@ -96,7 +97,7 @@ impl MoveSide {
 
     /// The limit does not hold for superusers and for jobs in the server, so those can only read.
     fn set_access(&mut self, limit: &str, writes: &str) -> Result<()> {
-        let name = identifier(&self.value("SELECT current_database()")?);
+        let name = escape_identifier(&self.value("SELECT current_database()")?);
         self.execute(&format!(
             "ALTER DATABASE {name} CONNECTION LIMIT {limit}; ALTER DATABASE {name} {writes}"
         ))

@@ -4,10 +4,10 @@ use super::checks::Errors;
 use super::end::{MoveSide, THIS_DATABASE};
 use super::{checks, contents};
 use crate::arguments::MoveStep;
-use crate::connect::literal;
 use crate::connect::parse;
 use crate::wait::{POLL_INTERVAL, pause_after};
 use local_group::Result;
+use postgres_protocol::escape::escape_literal;
 use std::time::{Duration, Instant};
 
 /// The table has one row, which travels like any other. So a new mark at the subscriber says that
@@ -219,7 +219,7 @@ impl Move {
         self.from.execute(&format!(
             "BEGIN; CREATE SUBSCRIPTION pgr_move CONNECTION {} PUBLICATION pgr_move
              WITH (create_slot = false, enabled = false, slot_name = NONE); ROLLBACK",
-            literal(&connection)
+            escape_literal(&connection)
         ))
     }
 
@@ -284,7 +284,7 @@ fn subscribe(
     subscriber.execute(&format!(
         "CREATE SUBSCRIPTION pgr_move CONNECTION {} PUBLICATION pgr_move
          WITH (slot_name = '{slot}', copy_data = {copies}{}{})",
-        literal(&connection),
+        escape_literal(&connection),
         if fails_over { ", failover = true" } else { "" },
         if runs_as_owner && has_choice {
             ", run_as_owner = true"

@@ -4,6 +4,7 @@
 use super::during;
 use local_group::{LocalGroupError, Result};
 use nix::unistd::{AccessFlags, access};
+use pgr_core::datadir::missing::found;
 use pgr_core::datadir::resync_files::locations;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
@@ -29,10 +30,7 @@ pub fn has_room_beside(data: &Path) -> bool {
 
 /// Whether a folder is empty or missing.
 pub fn is_free(folder: &Path) -> io::Result<bool> {
-    match fs::read_dir(folder) {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(true),
-        entries => Ok(entries?.next().is_none()),
-    }
+    Ok(found(fs::read_dir(folder))?.is_none_or(|mut entries| entries.next().is_none()))
 }
 
 /// Removes all that is in a folder, except the entry `kept`.

@@ -4,10 +4,10 @@ use super::checks::NewMemberPlan;
 use super::configuration::{self, Setting};
 use super::{Request, during, server};
 use crate::console::progress;
-use local_group::group::quote;
 use local_group::scope::FOR_MAINTENANCE;
 use local_group::{Account, Result};
 use pgr_core::datadir::group_file::INVITATION;
+use postgres_protocol::escape::escape_identifier;
 use std::io::Write as _;
 use std::process::Stdio;
 
@@ -59,7 +59,13 @@ pub fn witness(request: &Request) -> Result<()> {
         initdb.arg(&plan.data).stdout(Stdio::null()),
     )?;
     let owners = [&Account::for_dir(&plan.data)?.name, "root"];
-    let map = owners.map(|owner| format!("owner {} {}\n", quote(owner), quote(&superuser)));
+    let map = owners.map(|owner| {
+        format!(
+            "owner {} {}\n",
+            escape_identifier(owner),
+            escape_identifier(&superuser)
+        )
+    });
     configuration::write(&plan.data, "pg_hba.conf", HBA)?;
     configuration::write(&plan.data, "pg_ident.conf", map.concat())?;
     let (owner, database) = (

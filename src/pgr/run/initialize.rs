@@ -7,7 +7,6 @@ use super::options::Options;
 use super::server::{Purpose, Server};
 use super::tls;
 use super::watch::Watch;
-use crate::connect::identifier;
 use crate::console::programs;
 use crate::environment::{plain, superuser, value, wrong};
 use crate::new_member::{during, program};
@@ -16,6 +15,7 @@ use local_group::Result;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::unistd::{User, geteuid};
 use pgr_core::datadir::group_file::FORMING;
+use postgres_protocol::escape::escape_identifier;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -82,8 +82,11 @@ impl Recipe {
         let server = Server::start(options, watch, target, Purpose::Setup)?;
         let mut session = server.session()?;
         if !["postgres", "template1"].contains(&&*self.database) {
-            (session.execute(&format!("CREATE DATABASE {}", identifier(&self.database))))
-                .map_err(during("creating the database"))?;
+            (session.execute(&format!(
+                "CREATE DATABASE {}",
+                escape_identifier(&self.database)
+            )))
+            .map_err(during("creating the database"))?;
         }
         drop(session);
         if !scripts.is_empty() {
@@ -201,7 +204,7 @@ pub fn finish(data: &Data) -> Result<()> {
 /// The line of `pg_ident.conf` that lets this account in through the socket.
 fn own_map() -> io::Result<String> {
     let account = User::from_uid(geteuid())?.ok_or(io::ErrorKind::NotFound)?;
-    Ok(format!("pgr {} all\n", identifier(&account.name)))
+    Ok(format!("pgr {} all\n", escape_identifier(&account.name)))
 }
 
 /// Adds that line to restored data, which may be of a machine with another account.

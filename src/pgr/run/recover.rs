@@ -19,6 +19,7 @@ use crate::target::TargetServer;
 use local_group::Result;
 use local_group::libpq::{self, Connection};
 use pgr_core::datadir::group_file::FORMING;
+use pgr_core::datadir::missing::found;
 use pgr_core::datadir::{auto_conf, configuration};
 use std::collections::VecDeque;
 use std::fs::DirBuilder;
@@ -132,9 +133,8 @@ impl Recovery<'_> {
 /// permissions of its socket.
 fn forget_other_machine(data: &Path) -> std::io::Result<()> {
     for file in ["postgresql.conf", auto_conf::NAME] {
-        let mut content = match std::fs::read(data.join(file)) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-            read => read?,
+        let Some(mut content) = found(std::fs::read(data.join(file)))? else {
+            continue;
         };
         for name in auto_conf::names(&content) {
             if name == "listen_addresses" {

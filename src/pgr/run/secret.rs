@@ -69,12 +69,6 @@ pub fn store(data: &Path, secrets: &[Secret]) -> Result<bool> {
     if former.is_some() && group_file::exists(data) && secret::load_former(data).is_none() {
         secret::store_former(data, former.copied()).map_err(during(&step))?;
     }
-    // Base backups leave out a file whose name begins like this.
-    let temporary = data.join("pgsql_tmp.secret");
-    if temporary.exists() {
-        fs::remove_file(&temporary).map_err(during(&step))?;
-    }
-    secret::store(&temporary, secrets).map_err(during(&step))?;
-    fs::rename(temporary, file).map_err(during(&step))?;
+    secret::replace(&file, secrets).map_err(during(&step))?;
     Ok(true)
 }

@@ -13,7 +13,6 @@ use super::requests;
 use super::server::{self, Purpose, Server, UNRESTRAINED};
 use super::watch::Watch;
 use crate::arguments::Run;
-use crate::connect::identifier;
 use crate::environment::wrong;
 use crate::new_member::during;
 use crate::report::Report;
@@ -25,6 +24,7 @@ use pgr_core::datadir::group_file::FORMING;
 use pgr_core::datadir::left_group::Left;
 use pgr_core::datadir::{auto_conf, group_file};
 use pgr_core::gcs::options::{self as gcs, DEFAULT_SECRET, Network};
+use postgres_protocol::escape::escape_identifier;
 
 const WAITING_FOR_COPY: &str = "waiting for a copy of the data";
 
@@ -47,7 +47,9 @@ pub fn run(flags: Run) -> Result<()> {
     let data = Data::take(&options.data)?;
     if let Some(address) = &options.health {
         let (listener, target) = (health::listen(address)?, target.clone());
-        std::thread::spawn(move || health::answer(&listener, target));
+        std::thread::spawn(move || {
+            health::answer(listener, target).map_err(|e| say(&e.to_string()))
+        });
     }
     if let Some(plan) = &options.backups
         && let Some(schedule) = plan.schedule
@@ -133,7 +135,7 @@ impl Machine {
     }
 
     fn form(&self, server: &Server, name: &str) -> Result<()> {
-        let (step, group) = ("forming the group", identifier(name));
+        let (step, group) = ("forming the group", escape_identifier(name));
         let statement = format!("ALTER SYSTEM START REPLICATION IN GROUP {group}");
         let mut session = server.session()?;
         self.data.mark(FORMING)?;

@@ -3,14 +3,13 @@
 use crate::environment::{self, wrong};
 use crate::new_member::during;
 use local_group::Result;
+use pgr_core::datadir::group_file;
 use rcgen::{CertificateParams, DnType, KeyPair};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// These two are PostgreSQL's defaults.
 const OWN_CERTIFICATE: &str = "server.crt";
@@ -101,12 +100,11 @@ pub fn arguments() -> [String; 3] {
 
 /// Replaces the server's copy in one step. Returns whether it was different.
 pub fn store(data: &Path, content: &str) -> Result<bool> {
-    let (file, temporary) = (data.join(COPY), data.join(format!("{COPY}.new")));
+    let file = data.join(COPY);
     if fs::read_to_string(&file).is_ok_and(|stored| stored == content) {
         return Ok(false);
     }
-    (write_private(&temporary, content).and_then(|()| fs::rename(temporary, &file)))
-        .map_err(during(&format!("writing {}", file.display())))?;
+    write_private(&file, content).map_err(during(&format!("writing {}", file.display())))?;
     Ok(true)
 }
 
@@ -124,15 +122,7 @@ pub fn make_own(data: &Path, host: &str) -> Result<()> {
 }
 
 fn write_private(file: &Path, content: &str) -> io::Result<()> {
-    let mut options = File::options();
-    let mut file = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(file)?;
-    file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
-    file.write_all(content.as_bytes())
+    group_file::replace_with_mode(file, content.as_bytes(), group_file::PRIVATE)
 }
 
 #[cfg(test)]

@@ -5,33 +5,23 @@ use crate::gcs::chunks::Chunks;
 use crate::limits::SHARED_FROM_BYTES;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
-use std::fmt;
 
 /// A byte string does not have the expected content.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CodecError {
     /// It ends within a field.
+    #[error("ends within a field")]
     Short,
     /// A length or a count exceeds its limit.
+    #[error("has a length beyond its bound")]
     TooLong,
     /// A field has a value that is never written.
+    #[error("has a field with an unknown value")]
     Value,
     /// Bytes are left after the last field.
+    #[error("has bytes left over")]
     Trailing,
 }
-
-impl fmt::Display for CodecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Short => "ends within a field",
-            Self::TooLong => "has a length beyond its bound",
-            Self::Value => "has a field with an unknown value",
-            Self::Trailing => "has bytes left over",
-        })
-    }
-}
-
-impl std::error::Error for CodecError {}
 
 /// Takes fields from the front of a byte string. Longer parts are shared, not copied.
 pub struct Fields(Bytes);

@@ -6,7 +6,6 @@ use super::log::Member;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 use bytes::Bytes;
-use std::fmt;
 use std::io;
 
 /// Name of the identity file.
@@ -36,24 +35,15 @@ pub struct Identity {
 }
 
 /// The identity can't be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The file can't be read or written.
+    #[error("file \"{IDENTITY_FILE}\": {0}")]
     Io(io::Error),
     /// The file does not have the content that was written.
+    #[error("file \"{IDENTITY_FILE}\" is damaged")]
     Damaged,
 }
-
-impl fmt::Display for IdentityError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(e) => write!(f, "file \"{IDENTITY_FILE}\": {e}"),
-            Self::Damaged => write!(f, "file \"{IDENTITY_FILE}\" is damaged"),
-        }
-    }
-}
-
-impl std::error::Error for IdentityError {}
 
 impl From<io::Error> for IdentityError {
     fn from(e: io::Error) -> Self {

@@ -27,7 +27,6 @@ use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
 
 /// Ticks between attempts for requests that may get lost.
 pub(super) const RETRY_TICKS: usize = 5;
@@ -39,9 +38,10 @@ const APPENDS_MAX: usize = 2 * PIPELINE_ENTRIES_MAX;
 const DELIVER_BYTES_MAX: u64 = 64 << 10;
 
 /// Reason why a member can't start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data is older than the oldest checkpoint of the log.
+    #[error("the data has GIDs up to {recovered}, the group log begins at GID {oldest}")]
     TooOld {
         /// Last GID of the data.
         recovered: Gid,
@@ -49,25 +49,12 @@ pub enum StartError {
         oldest: Gid,
     },
     /// The checkpoint to start from can't be read.
+    #[error("cannot read a checkpoint: {0}")]
     Io(std::io::Error),
     /// Raft refuses to start.
+    #[error("cannot start Raft: {0}")]
     Raft(raft::Error),
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooOld { recovered, oldest } => write!(
-                f,
-                "the data has GIDs up to {recovered}, the group log begins at GID {oldest}"
-            ),
-            Self::Io(e) => write!(f, "cannot read a checkpoint: {e}"),
-            Self::Raft(e) => write!(f, "cannot start Raft: {e}"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 /// State of the engine. It works only while `Running`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

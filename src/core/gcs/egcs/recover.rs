@@ -9,13 +9,13 @@ use crate::bounds;
 use crate::ids::{Gid, GroupId, MemberId};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::fmt;
 use std::io;
 
 /// The log can't be used. The error names the file, and the offset if there is one.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// A read or a write failed.
+    #[error("group log file \"{file}\": {error}")]
     Io {
         /// The file.
         file: String,
@@ -23,6 +23,7 @@ pub enum LogError {
         error: io::Error,
     },
     /// Bytes that were durable are missing or changed.
+    #[error("group log file \"{file}\" is damaged at byte {offset}: {what}")]
     Damaged {
         /// The file.
         file: String,
@@ -32,22 +33,6 @@ pub enum LogError {
         what: String,
     },
 }
-
-impl fmt::Display for LogError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io { file, error } => write!(f, "group log file \"{file}\": {error}"),
-            Self::Damaged { file, offset, what } => {
-                write!(
-                    f,
-                    "group log file \"{file}\" is damaged at byte {offset}: {what}"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for LogError {}
 
 /// A checkpoint in the log, without its state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

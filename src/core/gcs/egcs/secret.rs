@@ -1,65 +1,53 @@
 //! The group's secret, and the reasons to refuse a connection.
 
 use crate::limits::SECRET_BYTES;
-use std::fmt;
 
 /// The content of a group's secret.
 pub type Secret = [u8; SECRET_BYTES];
 
 /// Reason why a connection ends.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AuthError {
     /// The other end uses another protocol.
+    #[error("the other end does not speak this protocol")]
     Protocol,
     /// The other end belongs to another group.
+    #[error("the other end belongs to another group")]
     Group,
     /// The other end is not the expected member, or expects another one.
+    #[error("the other end is not the expected member")]
     Member,
     /// The other end is an old incarnation of a member.
+    #[error("the other end is a former life of its member")]
     Incarnation,
     /// The other end is a member whose build or environment may lead to other results.
+    #[error(
+        "the other member is not of this server's kind: all members need the same build of \
+         the server and the same versions of the collation libraries that the database uses"
+    )]
     Kind,
     /// The other end does not know the group's secret.
+    #[error("the other end does not know the group's secret")]
     Secret,
     /// The other end says that this one does not know the group's secret.
+    #[error("the other end has another secret")]
     Refused,
     /// The certificate of one end is not valid at the time that the other's clock shows.
+    #[error("a certificate has expired or is not yet valid, or the clock of one end is wrong")]
     Dates,
     /// The other end's invitation has ended.
+    #[error("its invitation has ended")]
     Ended,
     /// The other end does not encrypt, but all members can do so.
+    #[error("the other end does not encrypt: it is of an earlier release")]
     Plain,
     /// A frame exceeds the size limit.
+    #[error("a frame is too long")]
     TooLong,
     /// A frame was repeated, left out or reordered.
+    #[error("a frame was repeated, left out or moved")]
     Sequence,
     /// A frame was modified.
+    #[error("a frame was changed on its way")]
     Mac,
 }
-
-impl fmt::Display for AuthError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Protocol => "the other end does not speak this protocol",
-            Self::Group => "the other end belongs to another group",
-            Self::Member => "the other end is not the expected member",
-            Self::Incarnation => "the other end is a former life of its member",
-            Self::Kind => {
-                "the other member is not of this server's kind: all members need the same build of \
-                 the server and the same versions of the collation libraries that the database uses"
-            }
-            Self::Secret => "the other end does not know the group's secret",
-            Self::Refused => "the other end has another secret",
-            Self::Dates => {
-                "a certificate has expired or is not yet valid, or the clock of one end is wrong"
-            }
-            Self::Ended => "its invitation has ended",
-            Self::Plain => "the other end does not encrypt: it is of an earlier release",
-            Self::TooLong => "a frame is too long",
-            Self::Sequence => "a frame was repeated, left out or moved",
-            Self::Mac => "a frame was changed on its way",
-        })
-    }
-}
-
-impl std::error::Error for AuthError {}

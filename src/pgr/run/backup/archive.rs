@@ -10,6 +10,7 @@ use crate::environment::wrong;
 use crate::new_member::during;
 use local_group::Result;
 use pgr_core::datadir::group_file::{self, State};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
@@ -44,10 +45,7 @@ pub fn push(place: BackupPlace, file: &Path) -> Result<()> {
 /// to any other value of the member or of the group.
 pub fn set_default_timeout(data: &Path) -> std::io::Result<()> {
     const LINE: &[u8] = b"archive_timeout = 60\t# the default with backups by pgr run\n";
-    let (path, new) = (
-        data.join("postgresql.conf"),
-        data.join("postgresql.conf.new"),
-    );
+    let path = data.join("postgresql.conf");
     let old = std::fs::read(&path)?;
     if old.starts_with(LINE) {
         return Ok(());
@@ -56,10 +54,7 @@ pub fn set_default_timeout(data: &Path) -> std::io::Result<()> {
     if metadata.is_symlink() {
         return Err(std::io::Error::other("it is a link, and stays as it is"));
     }
-    std::fs::write(&new, [LINE, &old].concat())?;
-    std::fs::set_permissions(&new, metadata.permissions())?;
-    std::fs::File::open(&new)?.sync_all()?;
-    std::fs::rename(new, path)
+    group_file::replace_with_mode(&path, &[LINE, &old].concat(), metadata.mode())
 }
 
 /// Arguments for a server that archives.

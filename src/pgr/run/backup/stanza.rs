@@ -8,6 +8,7 @@ use super::moment::Moment;
 use crate::new_member::during;
 use local_group::Result;
 use pgr_core::datadir::group_file;
+use pgr_core::datadir::missing::found;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -137,9 +138,9 @@ impl Current {
 
     pub fn read(data: &Path) -> Result<Option<Current>> {
         let step = format!("reading {}", Current::FILE);
-        let text = match fs::read_to_string(data.join(Current::FILE)) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(during(&step))?,
+        let read = found(fs::read_to_string(data.join(Current::FILE)));
+        let Some(text) = read.map_err(during(&step))? else {
+            return Ok(None);
         };
         let current = text.trim().split_once(' ').and_then(|(name, timeline)| {
             let (name, timeline) = (Name::parse(name)?, timeline.into());
