@@ -102,7 +102,7 @@ built=$work/checkout/build
 mkdir -p "$built"/{pgsql/{bin,lib,share},src} "$work/checkout/docs"
 printf '#!/bin/sh\necho PostgreSQL %s\n' "$FALLBACK_VERSION" >"$built/pgsql/bin/pg_config"
 chmod +x "$built/pgsql/bin/pg_config"
-touch "$built/src/COPYRIGHT" "$work/checkout"/{LICENSE,docs/page.{md,svg}}
+touch "$built/src/COPYRIGHT" "$work/checkout"/{LICENSE,CHANGELOG.md,docs/page.{md,svg}}
 for what in tar deb; do
 	check "no $what is made of an earlier build of it" refused "has PostgreSQL $FALLBACK_VERSION, which lacks" in_checkout scripts/package "$what"
 done

@@ -207,8 +207,8 @@ fn a_running_group_is_watched_and_changed() {
         ("local-locks: Switch the mode", "group"),
         ("locks: Who waits for whom", ""),
         ("upgrades: Take the new defaults", ""),
-        ("upgrades: Find damage from 0.4.0", ""),
-        ("upgrades: Find damage from 0.3.0", ""),
+        ("../CHANGELOG: Find damage from 0.4.0", ""),
+        ("../CHANGELOG: Find damage from 0.3.0", ""),
         ("operations: The leader", ""),
     ] {
         assert_eq!(psql(first, "shop", &recipe(section)), shown, "{section}");

@@ -38,7 +38,7 @@ const IS_WHOLE: &str = "one = pair_of(id) AND many = ARRAY[pair_of(id)] AND nest
 /// Their number has no factor in common with that of the members, so each comes to each member.
 ///
 /// A member of 0.6.0 takes its rows for wrong if their type changes while it compares them. The
-/// locks on the tables keep the two apart, as `docs/upgrades.md` advises.
+/// locks on the tables keep the two apart, as `CHANGELOG.md` advises.
 const CHANGES: [&str; 7] = [
     "CREATE TABLE made AS SELECT id, one, nested FROM kept ORDER BY id DESC LIMIT 20",
     "ALTER TABLE kept ADD extra int4 DEFAULT 5, ADD missing pair DEFAULT pair_of(5)",

@@ -354,7 +354,7 @@ fn refuses_index_oids(group: &TestGroup) {
     assert_eq!(error.code(), Some(&SqlState::RESERVED_NAME));
 }
 
-/// What has gone, with a step in `docs/upgrades.md`.
+/// What has gone, with a step in `CHANGELOG.md`.
 const RETIRED: [&str; 1] = ["setting replication_secret_in_backups bool superuser"];
 
 /// What a program could rely on is still there.

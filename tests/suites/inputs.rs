@@ -75,7 +75,10 @@ impl Inputs {
     pub fn of(&self, suite: &Suite, seed: u64) -> String {
         let is_read = |path: &Path, name: &str| match name {
             "." => true,
-            "docs" => path.starts_with("docs") || path == Path::new("README.md"),
+            "docs" => {
+                path.starts_with("docs")
+                    || ["README.md", "CHANGELOG.md"].map(Path::new).contains(&path)
+            }
             _ => path.starts_with(Path::new("tests").join(name)) && !is_readme(path),
         };
         let counts = |path: &Path| {
