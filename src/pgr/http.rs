@@ -5,7 +5,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
-use std::error::Error;
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -92,7 +91,7 @@ async fn exchange(
                 .header(CONTENT_SECURITY_POLICY, POLICY)
                 .header(X_CONTENT_TYPE_OPTIONS, "nosniff")
                 .header(CACHE_CONTROL, "no-store");
-            Ok::<_, Box<dyn Error + Send + Sync>>(response.body(answer.body)?)
+            response.body(answer.body).map_err(io::Error::other)
         }
     });
     http1::Builder::new()

@@ -7,7 +7,7 @@ use nix::unistd::{AccessFlags, access};
 use pgr_core::datadir::missing::found;
 use pgr_core::datadir::resync_files::locations;
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 

@@ -12,7 +12,7 @@ use pgr_core::datadir::missing::found;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::{fmt, fs, io};
+use std::{fmt, fs};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Name {
