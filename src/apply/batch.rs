@@ -90,6 +90,14 @@ impl Helper {
     /// Commits the first changesets, at least one, and returns their number.
     fn try_together(&mut self, run: &[(&Request, Changeset)]) -> Result<usize> {
         let first = run[0].0;
+        for (gid, (request, changeset)) in (first.gid.0..).zip(run) {
+            debug_assert_eq!(
+                request.gid.0, gid,
+                "one commit record stands for all these GIDs"
+            );
+            debug_assert!(request.depends_on < request.gid, "nothing waits for itself");
+            changeset::assert_is_due(changeset.header(), request.gid);
+        }
         let opened = run.iter().map(|(_, changeset)| changeset::open(changeset));
         let opened: Vec<Opened> = opened.collect::<Result<_>>()?;
         // A snapshot that is held during this wait would keep those before from pruning.

@@ -17,7 +17,7 @@ use crate::member::template_copier;
 use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{Context, PerRow};
 use crate::pg::large_object::{self, METADATA};
-use crate::pg::{notify, transaction};
+use crate::pg::{notify, shmem, transaction};
 use crate::process::singleton;
 use crate::worker::roles;
 use pgr_core::bounds;
@@ -41,6 +41,7 @@ pub fn apply(
     applier: &mut Applier<'_>,
     mut fetch: impl FnMut(u32) -> Result<Vec<u8>>,
 ) -> Result<()> {
+    assert_is_due(changeset.header(), gid);
     // The commit record carries the GID, and only a transaction with an xid writes one.
     transaction::xid()?;
     applier.announce(changeset.header());
@@ -52,6 +53,18 @@ pub fn apply(
         }
     }
     apply_entries(open(changeset)?.entries(), applier, position)
+}
+
+/// Only builds for tests check this, because what has passed certification must not fail.
+pub(super) fn assert_is_due(header: &Header, gid: Gid) {
+    debug_assert!(
+        gid > shmem::order().shown(),
+        "GID {gid} is committed here already"
+    );
+    debug_assert!(
+        header.snapshot_gid < gid,
+        "the origin of GID {gid} has seen later ones"
+    );
 }
 
 /// Whether a changeset is a message about the whole server, which needs no particular database.
@@ -131,6 +144,10 @@ impl<'c> EntryApplier<'c> {
     ) -> Result<()> {
         let mut window = Window::default();
         loop {
+            debug_assert!(
+                self.inserts.is_empty() || self.updates.is_empty(),
+                "rows keep their order"
+            );
             window.advance(&entries, self.relation, applier)?;
             let Some(entry) = entries.next() else {
                 return Ok(());
@@ -294,6 +311,7 @@ impl<'c> EntryApplier<'c> {
         if self.inserts.is_empty() {
             return Ok(());
         }
+        debug_assert_ne!(self.relation, 0, "rows follow their relation");
         set_relation(self.relation);
         applier.finish_run(&mut self.run)?;
         applier.insert(self.relation, self.inserts.drain(..))
@@ -304,6 +322,7 @@ impl<'c> EntryApplier<'c> {
         if self.updates.is_empty() {
             return Ok(());
         }
+        debug_assert_ne!(self.relation, 0, "rows follow their relation");
         set_relation(self.relation);
         applier.update(self.relation, &self.updates, &mut self.run)?;
         self.updates.clear();

@@ -49,6 +49,8 @@ struct State {
     ahead_bytes: usize,
     invalidates: bool,
     drops_replorigin: bool,
+    /// Whether the changeset has gone to be ordered.
+    is_taken: bool,
 }
 
 thread_local! {
@@ -62,6 +64,7 @@ thread_local! {
             changes_schema: false, ahead_bytes: 0,
             invalidates: false,
             drops_replorigin: false,
+            is_taken: false,
         }))
     };
     /// Number of blocks for changesets on their way to the coordinator. It never changes.
@@ -218,6 +221,7 @@ fn start() -> Result<()> {
     serializable::check_snapshot()?;
     announce()?;
     with(|state| {
+        debug_assert!(!state.is_taken, "this change would reach no other member");
         state.builder = Some(Builder::new(Vec::new(), Vec::new()));
         state.cuts.begin();
         state.ahead_bytes = 0;
@@ -282,6 +286,10 @@ pub fn key_locked_at(relation: u32, hash: u64, usage: KeyUse, lock_gid: Gid) -> 
 
 /// Appends a key as it is.
 pub fn add_key(key: Key) -> Result<()> {
+    debug_assert!(
+        key.lock_gid <= now(),
+        "{key:?} would overlook commits that it has not seen"
+    );
     append(|builder| builder.key(key))
 }
 
@@ -347,6 +355,11 @@ pub fn sequence(oid: u32, change: SequenceChange) -> Result<()> {
 pub(super) fn append(
     add: impl FnOnce(&mut ChangesetBuilder) -> std::result::Result<(), Full>,
 ) -> Result<()> {
+    debug_assert_eq!(
+        ANNOUNCED.get(),
+        transaction::local_id(),
+        "the horizon protects these keys"
+    );
     with(|state| match &mut state.builder {
         Some(builder) => append_to(builder, add),
         None => unreachable!("enter() comes first"),
@@ -433,6 +446,7 @@ pub struct Pending {
 pub fn take() -> Option<Pending> {
     with(|state| {
         let builder = state.builder.take_if(|b| !b.has_no_entries())?;
+        state.is_taken = true;
         Some(Pending {
             builder,
             local_effects: state.local_effects,
@@ -520,6 +534,7 @@ pub fn discard() {
         state.changes_schema = false;
         state.invalidates = false;
         state.drops_replorigin = false;
+        state.is_taken = false;
         state.builder.take()
     });
     drop(builder);
