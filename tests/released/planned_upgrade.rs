@@ -82,7 +82,7 @@ fn both_releases_meet(group: &TestGroup, new: usize, old: usize) {
     relabelled::copy(group, old, new);
     relabelled::assert_readable(group);
     column_versions::assert_none(group);
-    verify_beside_old(group);
+    verify(group);
 }
 
 /// With the programs of 0.6.0, a stopped member lets no client in, and its log says why. It meets a
@@ -128,25 +128,6 @@ fn verify(group: &TestGroup) {
     pgr(group, &["verify", "-D", "."]);
 }
 
-/// The programs that the tests build of a release lack amcheck. All else must be checked, and be
-/// identical.
-fn verify_beside_old(group: &TestGroup) {
-    let (_, said) = run_pgr(group, &["verify", "-D", "."]);
-    let lacks_amcheck = |line: &str| {
-        let mut old = group.servers.iter().filter(|s| s.bin != bin_dir());
-        old.any(|s| {
-            let number = s.number;
-            line.contains(&format!(
-                "of member {number}: 58P01: could not access file \"amcheck\""
-            ))
-        })
-    };
-    let is_expected = |line: &&str| line.starts_with("not replicated: ") || lacks_amcheck(line);
-    let rest = Vec::from_iter(said.lines().filter(|line| !is_expected(line)));
-    let is_identical = matches!(rest[..], [last] if last.starts_with("identical"));
-    assert!(is_identical, "{said}");
-}
-
 /// `pgr` takes libpq from the programs that the group's folder names, and a release has none.
 fn point_pgr_to(group: &TestGroup, programs: &Path) {
     let file = group.dir.join("cluster.conf");
@@ -158,14 +139,9 @@ fn point_pgr_to(group: &TestGroup, programs: &Path) {
 
 /// Runs the new `pgr` in the folder of the group. It must succeed.
 fn pgr(group: &TestGroup, arguments: &[&str]) {
-    let (succeeded, said) = run_pgr(group, arguments);
-    assert!(succeeded, "pgr {arguments:?}: {said}");
-}
-
-fn run_pgr(group: &TestGroup, arguments: &[&str]) -> (bool, String) {
     let mut command = Command::new(bin_dir().join("pgr"));
     let output = command.args(arguments).current_dir(&group.dir).output();
     let output = output.expect("pgr");
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    (output.status.success(), said)
+    assert!(output.status.success(), "pgr {arguments:?}: {said}");
 }
