@@ -10,8 +10,8 @@ mod memory_group;
 mod server;
 
 use memory_group::MemoryGroup;
+use pgr_core::certifier::parameters::GroupParameters;
 use pgr_core::certifier::pins::PinStep;
-use pgr_core::coordinator::GroupParameters;
 use pgr_core::group_state::GroupState;
 use pgr_core::limits::{
     CERTIFIER_KEYS_MAX, CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX, KEYS_EXACT_MAX,

@@ -2,8 +2,9 @@
 
 use super::{collations, no_data, trust};
 use crate::pg::{guard, guc, shmem, sys, version};
+use pgr_core::certifier::parameters::GroupParameters;
+use pgr_core::coordinator::compatibility;
 use pgr_core::coordinator::message::Capabilities;
-use pgr_core::coordinator::{GroupParameters, compatibility};
 use pgr_core::datadir::group_file::DIR;
 use pgr_core::datadir::left_group::Left;
 use pgr_core::gcs::egcs::kind;

@@ -246,7 +246,11 @@ fn a_server_with_another_secret_does_not_get_in() {
             MemberId(2)
         );
         assert!(matches!(
-            bootstrap(&site, GROUP, pgr_core::coordinator::Birth::default()),
+            bootstrap(
+                &site,
+                GROUP,
+                pgr_core::certifier::replicated::Birth::default()
+            ),
             Err(StartError::Io(..))
         ));
         forget(&site.dir).unwrap();

@@ -2,8 +2,9 @@
 
 use crate::server::{HELPERS, Row, Server, Shared};
 use nix::time::{ClockId, clock_gettime};
+use pgr_core::certifier::parameters::GroupParameters;
+use pgr_core::coordinator::Stats;
 use pgr_core::coordinator::message::Capabilities;
-use pgr_core::coordinator::{GroupParameters, Stats};
 use pgr_core::gcs::egcs::Node;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::group_state::GroupState;
@@ -86,7 +87,12 @@ impl MemoryGroup {
             longest_turn: Duration::ZERO,
         };
         let site = group.site();
-        bootstrap(&site, GROUP, pgr_core::coordinator::Birth::default()).unwrap();
+        bootstrap(
+            &site,
+            GROUP,
+            pgr_core::certifier::replicated::Birth::default(),
+        )
+        .unwrap();
         group.come_to_life(site, Vec::new());
         group.until("a group of one is open", |c| {
             c.state(0) == GroupState::Online

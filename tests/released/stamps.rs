@@ -7,8 +7,8 @@
 use crate::counters::{Counters, KINDS, Write};
 use local_group::Server;
 use local_group::server::wait_for;
+use pgr_core::certifier::stamp::Stamp;
 use pgr_core::coordinator::message;
-use pgr_core::coordinator::stamp::Stamp;
 use pgr_core::gcs::egcs::disk::{Disk, FileDisk};
 use pgr_core::gcs::egcs::log::{EntryKind, Record};
 use pgr_core::gcs::egcs::segment::{Header, Scan};

@@ -1,10 +1,10 @@
 //! Certification as its rules say it, slow and on its own: everything that ever passed is kept, and
 //! every changeset is held against all of it.
 
+use pgr_core::certifier::reports::Relations;
 use pgr_core::changeset::Key;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::header::FLAG_RESERVED;
-use pgr_core::coordinator::message::Relations;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::writeset::key::{
     KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY,

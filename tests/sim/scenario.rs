@@ -3,7 +3,7 @@
 use crate::lockers::habits::Habits;
 use crate::system::{Flaws, SYSTEMS};
 use crate::weather::Weather;
-use pgr_core::coordinator::GroupParameters;
+use pgr_core::certifier::parameters::GroupParameters;
 use pgr_core::mode::CURRENT_EDITION;
 use support::rng::Rng;
 

@@ -5,14 +5,22 @@
 //! same ones.
 
 mod checkpoint;
+mod claims;
+mod digests;
 mod history;
 mod index;
+pub mod open_transactions;
+pub mod parameters;
 pub mod pins;
 pub mod questions;
 #[cfg(test)]
 mod reference;
+pub mod replicated;
+pub mod reports;
 mod reservation;
 pub mod reshapes;
+pub mod ruling;
+pub mod stamp;
 mod summary;
 #[cfg(test)]
 mod tests;

@@ -25,7 +25,7 @@ pub const FLAG_SCHEMA: u16 = 32;
 pub const FLAG_FURTHER: u16 = 64;
 /// A message among the entries pins the keys, or ends their pins (`certifier/pins.rs`).
 pub const FLAG_PINS: u16 = 128;
-/// All members know the rules that `coordinator/claims.rs` and `certifier/pins.rs` tie to this
+/// All members know the rules that `certifier/claims.rs` and `certifier/pins.rs` tie to this
 /// flag. A changeset without it must get the verdict that release 0.3.0 has given it.
 pub const FLAG_STRICT: u16 = 256;
 /// The transaction is not SERIALIZABLE, and has not changed the schema. Those that are may have

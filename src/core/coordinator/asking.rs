@@ -7,12 +7,11 @@ use super::event::{Effect, Notice, Outcome};
 use super::in_flight::{Auxiliary, OwnWorker, WorkerTicket};
 use super::message;
 use super::step::Coordinator;
-use crate::certifier::questions::Roster;
+use crate::certifier::ruling::Accepted;
 use crate::group_state::GroupState;
-use crate::ids::{Gid, MemberId};
+use crate::ids::MemberId;
 use crate::limits::QUESTION_TICKS;
 use crate::locks::directory::Claim;
-use crate::writeset::footprint::Access;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -42,13 +41,8 @@ impl Asking {
 impl Coordinator {
     /// Follows a change of the fencing tokens, or of the rules.
     pub(super) fn follow_roster(&mut self, out: &mut Vec<Effect>) {
-        let directory = &self.replicated.directory;
-        let is_on = self.replicated.has_rules() && directory.mode().passes_late_writers();
-        let tokens = directory.fencing_tokens.iter();
-        let roster: Roster = is_on.then(|| tokens.map(|(id, token)| (*id, token.since)).collect());
-        if roster != *self.replicated.questions.roster() {
-            let last_gid = self.replicated.last_gid();
-            for question in self.replicated.questions.set_roster(roster, last_gid) {
+        if let Some(closed) = self.replicated.follow_roster() {
+            for question in closed {
                 self.fail_question(question, 0, out);
             }
             self.show_roster(out);
@@ -146,26 +140,14 @@ impl Coordinator {
         }
     }
 
-    /// Handles a changeset that has passed, and has `used` these keys; `None` stands for all.
-    /// `late` is what it has written if it is late, and the tables that it has reshaped.
-    pub(super) fn overtake(
-        &mut self,
-        gid: Gid,
-        used: Option<Vec<Access>>,
-        late: &[Access],
-        out: &mut Vec<Effect>,
-    ) {
-        let questions = &self.replicated.questions;
-        let overtaken = match &used {
-            Some(used) => questions.overtaken(used, late),
-            None => (questions.open().keys().map(|question| (*question, 0))).collect(),
-        };
-        for (question, relation) in overtaken {
-            self.replicated.questions.close(question);
+    /// Tells of the questions that a commit has closed, and of what it has used.
+    pub(super) fn overtaken(&mut self, accepted: &mut Accepted, out: &mut Vec<Effect>) {
+        for (&question, &relation) in &accepted.overtaken {
             self.fail_question(question, relation, out);
         }
+        let used = accepted.used.take();
         if used.as_ref().is_none_or(|used| !used.is_empty()) {
-            out.push(Effect::Notice(Notice::Used(gid, used)));
+            out.push(Effect::Notice(Notice::Used(accepted.gid, used)));
         }
     }
 

@@ -2,40 +2,29 @@
 //! recovery.
 
 use super::dispatch::{Payload, Work};
-use super::event::{Effect, GcsCommand, GroupParameters, Notice, Outcome, RecoveryAction};
-use super::in_flight::{Auxiliary, Own, OwnWorker, Passed};
+use super::event::{Effect, GcsCommand, Notice, Outcome, RecoveryAction};
+use super::in_flight::{Auxiliary, Own, OwnWorker, Passed, WorkerTicket};
 use super::message::{self, Message, MessageError};
-use super::open_transactions::{FragmentPosition, Fragments};
-use super::replicated::Replicated;
 use super::step::Coordinator;
 use super::streaming::StreamingState;
 use crate::bounds;
-use crate::certifier::Verdict;
+use crate::certifier::open_transactions::Fragments;
+use crate::certifier::parameters::GroupParameters;
 use crate::certifier::pins::PinStep;
+use crate::certifier::replicated::Replicated;
+use crate::certifier::ruling::{Ruling, Submission};
 use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_DETACHED, FLAG_RESERVED, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT,
-    ISOLATION_SERIALIZABLE,
+    FLAG_AWAITED, FLAG_DETACHED, FLAG_RESERVED, FLAG_SCHEMA, ISOLATION_SERIALIZABLE,
 };
 use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
-use crate::ids::{Gid, MessageId};
-use crate::locks::directory::Claim;
+use crate::ids::{Gid, MemberId, MessageId};
 use crate::mode::Release;
-use crate::writeset::database::{DATABASES, concerns_logins, existence, scoped};
-use crate::writeset::footprint::{is_read, reshaped};
-use crate::writeset::key::KEY_READ;
+use crate::writeset::database::{DATABASES, concerns_logins};
 use crate::writeset::read_set::searched;
 use bytes::Bytes;
-
-/// The verdict on a changeset that has not failed.
-enum Judged {
-    /// Its GID, the GID that it depends on, and the places of its fragments.
-    Passed(Gid, Gid, Vec<FragmentPosition>),
-    /// It has opened a question, and its origin may send it again with this claim.
-    Late(Claim),
-}
 
 impl Coordinator {
     /// Handles the next event of the engine.
@@ -246,95 +235,18 @@ impl Coordinator {
         }
     }
 
-    /// Gives a delivered changeset its verdict.
-    fn certify(
-        &mut self,
-        delivery: &Delivery,
-        changeset: &Changeset<'_>,
-        step: Option<&PinStep>,
-        out: &mut Vec<Effect>,
-    ) -> Result<Judged, Outcome> {
-        let (header, claim) = (changeset.header(), message::claim(&delivery.payload));
-        let question = message::question(&delivery.payload);
-        let late = question.and_then(|question| self.replicated.questions.close(question));
-        let late = late.filter(|late| late.awaited.is_empty());
-        let places = |list| self.replicated.places(delivery.id, list);
-        // If the state of the order lacks the fragments, the changeset fails on every member.
-        let fragments = changeset.fragments().map_or(Some(Vec::new()), places);
-        let fragments = fragments.ok_or(Outcome::FragmentsLost)?;
-        if self.replicated.fences((header, step), claim) {
-            return Err(Outcome::Fenced);
-        }
-        if question.is_some() && late.is_none() {
-            return Err(Outcome::Dependent { relation: 0 });
-        }
-        if header.isolation == ISOLATION_SERIALIZABLE {
-            // Writers learn of the search even if this transaction now fails because of them. So a
+    /// Counts a changeset whose keys were certified, and tells writers of its searches.
+    fn certified(&mut self, changeset: &Changeset<'_>, ruling: &Ruling, out: &mut Vec<Effect>) {
+        if changeset.header().isolation == ISOLATION_SERIALIZABLE {
+            // Writers learn of the search even if this transaction fails because of them. So a
             // retry can pass.
             out.extend(changeset.keys().filter_map(|key| {
                 let (relation, detail) = (key.relation, searched(&key)?);
                 Some(Effect::Searched { relation, detail })
             }));
         }
-        let detached = header.flags & FLAG_DETACHED != 0;
-        let database = header.database_number();
-        // A transaction fails if its database was dropped. A detached changeset keeps no entries
-        // from being forgotten, so helpers skip it instead.
-        // One that has pinned its keys has pinned its database, too. It must pass even if its
-        // snapshot lies below the floor, where this key could not be checked.
-        let is_promised =
-            header.flags & FLAG_RISING_TIME != 0 && self.replicated.pins.is_held(header, step);
-        let exists =
-            ((database != 0 || header.flags & FLAG_STRICT != 0) && !detached && !is_promised)
-                .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
-        let keys = changeset.keys().map(scoped(database)).chain(exists);
-        let widened = match header.isolation {
-            ISOLATION_SERIALIZABLE => self.replicated.reshapes.widened(database, keys.clone()),
-            _ => Vec::new(),
-        };
-        let all = keys.clone().chain(widened.iter().copied());
-        let used = self.replicated.used((header, step), all);
-        // Pins were widened at the schema change, and what they have promised must pass.
-        let is_pinned = !widened.is_empty() && self.replicated.pins.is_held(header, step);
-        let keys = keys.chain(widened.iter().copied().filter(move |_| !is_pinned));
-        let checked = keys.clone().filter(|key| late.is_none() || !is_read(key));
-        let digest_gids = self.config.parameters.digest_gids;
-        let verdict = (self.replicated).judge((header, step), claim, checked, digest_gids);
         self.counts.contention.certified += 1;
-        let is_contended = verdict.map_or(true, |verdict| is_contended(changeset, verdict));
-        self.counts.contention.contended += u64::from(is_contended);
-        if header.flags & FLAG_RESERVED != 0 {
-            self.replicated.reservations_mut().end(header.origin);
-        }
-        match (verdict.map_err(Outcome::Refused)?, claim) {
-            (Verdict::Pass { gid, depends_on }, _) => {
-                let mut written = late.map_or(Vec::new(), |late| late.footprint.written);
-                if header.flags & FLAG_SCHEMA != 0 {
-                    written.extend(reshaped(database, keys));
-                }
-                self.overtake(gid, used, &written, out);
-                Ok(Judged::Passed(gid, depends_on, fragments))
-            }
-            (Verdict::Reserved { relation, member }, _) => {
-                Err(Outcome::Reserved { relation, member })
-            }
-            (_, Some(claim)) if question.is_none() && self.replicated.ask(header, claim, keys) => {
-                Ok(Judged::Late(claim))
-            }
-            (
-                Verdict::Conflict {
-                    relation,
-                    gid,
-                    origin,
-                },
-                _,
-            ) => Err(Outcome::Conflict {
-                relation,
-                gid,
-                origin,
-            }),
-            (Verdict::BelowFloor, _) => Err(Outcome::BelowFloor),
-        }
+        self.counts.contention.contended += u64::from(is_contended(changeset, ruling));
     }
 
     /// Handles a delivered changeset. If it passes, and its worker on this member still waits, that
@@ -356,23 +268,51 @@ impl Coordinator {
         let (claim, step) = (message::claim(&delivery.payload), PinStep::of(&changeset));
         let ahead = changeset.fragments().map(|list| list.of);
         let streamed = ahead.and_then(|of| self.replicated.fragments(delivery.id, of)?.first());
-        let judged = self.certify(delivery, &changeset, step.as_ref(), out);
-        let is_unjudged = matches!(judged, Err(Outcome::FragmentsLost | Outcome::Fenced));
+        let question = message::question(&delivery.payload);
+        let submission = Submission {
+            id: delivery.id,
+            changeset: &changeset,
+            step: step.as_ref(),
+            claim,
+            question,
+        };
+        let mut ruling = (self.replicated).rule(&submission, self.config.parameters.digest_gids);
+        let is_unjudged = matches!(ruling, Ruling::FragmentsLost | Ruling::Fenced);
+        if !is_unjudged && !matches!(ruling, Ruling::Unanswered) {
+            self.certified(&changeset, &ruling, out);
+        }
+        if let Ruling::Accepted(accepted) = &mut ruling {
+            self.overtaken(accepted, out);
+        }
         if header.flags & FLAG_RESERVED != 0 && !is_unjudged {
             self.reserving.used(ticket);
         }
-        if let Some(of) = ahead.filter(|_| !matches!(judged, Ok(Judged::Late(_)))) {
+        if let Some(of) = ahead.filter(|_| !matches!(ruling, Ruling::Late(_))) {
             self.replicated.drop_fragments(delivery.id, of);
         }
-        if let Some(question) = message::question(&delivery.payload) {
-            let gid = judged.is_ok().then(|| self.replicated.last_gid());
+        if let Some(question) = question {
+            let gid = matches!(ruling, Ruling::Accepted(_)).then(|| self.replicated.last_gid());
             out.push(Effect::Notice(Notice::Closed(question, gid)));
         }
-        let (gid, depends_on, fragments) = match judged {
-            Ok(Judged::Passed(gid, depends_on, fragments)) => (gid, depends_on, fragments),
-            Ok(Judged::Late(claim)) => {
+        let accepted = match ruling {
+            Ruling::Accepted(accepted) => Ok(accepted),
+            Ruling::Late(claim) => {
                 return self.opened(delivery.seq, (claim, bytes.clone()), own, out);
             }
+            Ruling::FragmentsLost => Err(Outcome::FragmentsLost),
+            Ruling::Fenced => Err(Outcome::Fenced),
+            Ruling::Unanswered => Err(Outcome::Dependent { relation: 0 }),
+            Ruling::Refused(refusal) => Err(Outcome::Refused(refusal)),
+            Ruling::Reserved(relation, member) => Err(Outcome::Reserved { relation, member }),
+            Ruling::Conflict(relation, gid, origin) => Err(Outcome::Conflict {
+                relation,
+                gid,
+                origin,
+            }),
+            Ruling::BelowFloor => Err(Outcome::BelowFloor),
+        };
+        let (gid, depends_on, fragments) = match accepted {
+            Ok(accepted) => (accepted.gid, accepted.depends_on, accepted.fragments),
             Err(outcome) => {
                 self.counts.certification_failures += u64::from(own.is_some() && !is_unjudged);
                 return self.verdict(ticket, outcome, out);
@@ -501,6 +441,37 @@ impl Coordinator {
         }));
     }
 
+    /// Tells the lock manager of the directory, if that has another version than `before`.
+    pub(super) fn show_directory(&mut self, before: u64, out: &mut Vec<Effect>) {
+        let directory = &self.replicated.directory;
+        if directory.version != before {
+            let copy = Box::new(directory.clone());
+            out.push(Effect::Directory(copy, self.replicated.last_gid()));
+            self.follow_roster(out);
+        }
+    }
+
+    /// Answers a session that asks for a prepared transaction in its way.
+    pub(super) fn tell_holder(
+        &mut self,
+        who: WorkerTicket,
+        (hash, mode): (u64, LockMode),
+        after: Gid,
+        out: &mut Vec<Effect>,
+    ) {
+        let outcome = match self.replicated.pins.next_holder(hash, mode, after) {
+            Some(gid) => Outcome::Conflict {
+                relation: 0,
+                gid,
+                origin: MemberId::default(),
+            },
+            None => Outcome::BarrierReached {
+                gid: self.replicated.last_gid(),
+            },
+        };
+        self.verdict(Some(who), outcome, out);
+    }
+
     /// Whether all members have run this release or a later one.
     pub(super) fn all_run(&mut self, release: Release) -> bool {
         let common = self.heard.common(&self.view).features;
@@ -563,9 +534,9 @@ impl Coordinator {
 }
 
 /// Whether a transaction has met another one. As a rule, its first key is that of its first lock.
-fn is_contended(changeset: &Changeset, verdict: Verdict) -> bool {
-    let Verdict::Pass { depends_on, .. } = verdict else {
+fn is_contended(changeset: &Changeset, ruling: &Ruling) -> bool {
+    let Ruling::Accepted(accepted) = ruling else {
         return true;
     };
-    (changeset.keys().next()).is_some_and(|first| depends_on > first.lock_gid)
+    (changeset.keys().next()).is_some_and(|first| accepted.depends_on > first.lock_gid)
 }

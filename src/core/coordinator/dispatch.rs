@@ -23,10 +23,10 @@
 
 use super::event::{Effect, Failure, GcsCommand};
 use super::gid_map::GidMap;
-use super::open_transactions::FragmentPosition;
 use super::pool::Pool;
 use super::streaming::StreamedApplies;
 use crate::bounds;
+use crate::certifier::open_transactions::FragmentPosition;
 use crate::changeset::outline::Outline;
 use crate::gcs::Delivery;
 use crate::ids::{Gid, MemberId, MessageId};

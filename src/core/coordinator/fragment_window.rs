@@ -10,8 +10,8 @@
 use super::event::{Effect, GcsCommand, Outcome};
 use super::in_flight::WorkerTicket;
 use super::message;
-use super::message::Role;
 use super::step::Coordinator;
+use crate::certifier::reports::Role;
 use crate::ids::MemberId;
 use crate::limits::{PACE_FIRST_TICKS, PACE_TICKS};
 use std::collections::BTreeMap;

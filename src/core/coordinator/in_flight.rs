@@ -4,7 +4,7 @@
 //! until the engine accepts it. An offered message is with the engine, which answers within the
 //! same step. A sent message waits for its delivery, and a passed one for its turn to commit.
 
-use super::open_transactions::FragmentPosition;
+use crate::certifier::open_transactions::FragmentPosition;
 use crate::changeset::outline::Outline;
 use crate::gcs::Chunks;
 use crate::ids::{Gid, MemberId};

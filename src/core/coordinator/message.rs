@@ -33,7 +33,8 @@
 //! | minor release | that of the sender's PostgreSQL u8 |
 //! | versions of columns | the highest one that a relation has u64 |
 
-use super::stamp::Stamp;
+use crate::certifier::reports::{DigestPoint, Relations, Report, Role};
+use crate::certifier::stamp::Stamp;
 use crate::changeset;
 use crate::changeset::fragment::{FRAGMENTS_OF_BYTES, FragmentHead, FragmentsOf, fragment_head};
 use crate::codec::Codec;
@@ -85,20 +86,6 @@ const AGAIN_BYTES: usize = CLAIMED_BYTES + 8;
 const FRAGMENT_IN_BYTES: usize = ENVELOPE_BYTES + 4;
 const DROP_BYTES: usize = ENVELOPE_BYTES + FRAGMENTS_OF_BYTES;
 
-/// OIDs of relations for a reservation; 0 means none.
-pub type Relations = [u32; RESERVED_RELATIONS_MAX];
-
-/// Positions of a member, as reported by itself. No value ever falls, even if the member restarts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Report {
-    /// Lowest GID that the member's transactions can still be compared with.
-    pub horizon: Gid,
-    /// Last GID that is visible there.
-    pub committed: Gid,
-    /// Last GID in its flushed WAL.
-    pub flushed: Gid,
-}
-
 /// Capabilities of a member's release and of its configuration. Earlier releases send zeros here.
 /// So a newer one knows that it must write the older format while such a member is in the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -107,29 +94,6 @@ pub struct Capabilities {
     pub features: u8,
     /// Size of the largest changeset that the member has room for, in kilobytes; 0 if unknown.
     pub changeset_kb: u32,
-}
-
-/// Whether a member applies changesets. Earlier releases send a zero here.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Role {
-    /// It does, and its database may be open.
-    #[default]
-    Applies = 0,
-    /// Its database is closed, because it has failed to apply one or has no data. Nobody waits for
-    /// it.
-    Passive = 1,
-    /// It is a failed member that claims the turn to take a new copy or to restart.
-    Resyncing = 2,
-}
-
-impl From<u8> for Role {
-    fn from(byte: u8) -> Role {
-        match byte {
-            1 => Role::Passive,
-            2 => Role::Resyncing,
-            _ => Role::Applies,
-        }
-    }
 }
 
 /// The sender's part of the envelope.
@@ -150,15 +114,6 @@ impl From<Report> for Sender {
             ..Sender::default()
         }
     }
-}
-
-/// The running digest of all verdicts after the one that assigned `gid`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct DigestPoint {
-    /// A multiple of [`super::GroupParameters::digest_gids`]; 0 if there is no digest.
-    pub gid: Gid,
-    /// The digest.
-    pub digest: u64,
 }
 
 /// A decoded message.

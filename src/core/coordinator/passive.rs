@@ -10,8 +10,8 @@
 
 use super::dispatch::Dispatch;
 use super::event::{Effect, Event, GcsCommand, PassiveStats};
-use super::message::Role;
 use super::step::Coordinator;
+use crate::certifier::reports::Role;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MessageId};
 use crate::mode::Release;

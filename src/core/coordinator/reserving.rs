@@ -11,8 +11,9 @@
 
 use super::event::{Effect, Outcome};
 use super::in_flight::WorkerTicket;
-use super::message::{self, Relations, Sender};
+use super::message::{self, Sender};
 use crate::certifier::Reservations;
+use crate::certifier::reports::Relations;
 use crate::ids::{Gid, MemberId};
 use crate::limits::{RESERVATION_TICKS, REST_IDLE_TICKS, REST_TICKS_MAX};
 use bytes::Bytes;

@@ -9,13 +9,14 @@ use super::event::{
 };
 use super::fragment_window::FlowControl;
 use super::in_flight::{InFlight, WorkerTicket};
-use super::message::{self, DigestPoint, Message, Report, Role, Sender};
+use super::message::{self, Message, Sender};
 use super::passive::{PassiveState, concerns_passive};
 use super::pin_expiry::PinExpiry;
-use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
 use crate::bounds;
+use crate::certifier::replicated::Replicated;
+use crate::certifier::reports::{DigestPoint, Report, Role};
 use crate::gcs::{MemberInfo, ReadError, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, Incarnation, MemberId};

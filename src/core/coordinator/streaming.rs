@@ -18,8 +18,8 @@
 
 use super::dispatch::{Dispatch, Helper};
 use super::event::{Effect, GcsCommand};
-use super::open_transactions::{FragmentPosition, Fragments};
 use crate::bounds;
+use crate::certifier::open_transactions::{FragmentPosition, Fragments};
 use crate::changeset::fragment::{Counted, begins_schema_change};
 use crate::ids::{Gid, MemberId};
 use crate::limits::STREAM_REPORT_TICKS;

@@ -3,10 +3,10 @@
 
 use super::vitals::Time;
 use crate::bounds;
+use crate::certifier::open_transactions::OpenStats;
+use crate::certifier::reports::Role;
 use crate::codec::{fields, variants};
 use crate::coordinator::MemberStats;
-use crate::coordinator::OpenStats;
-use crate::coordinator::message::Role;
 use crate::gcs::{LogSize, Retention, TICK_MS};
 use crate::ids::{Gid, MemberId};
 use crate::limits::LOG_RESERVE_BYTES;

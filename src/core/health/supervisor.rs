@@ -4,8 +4,8 @@
 
 use super::retention::{Growth, Space, held_twice};
 use super::vitals::{LeaseWish, Monitor, Time, Vitals};
+use crate::certifier::reports::Role;
 use crate::changeset::fragment::FragmentsOf;
-use crate::coordinator::message::Role;
 use crate::coordinator::{MemberStats, Stats};
 use crate::gcs::{Leadership, LogSize, MemberInfo, Retention, View};
 use crate::group_state::{GroupState, MemberRole};

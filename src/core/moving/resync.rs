@@ -4,7 +4,7 @@
 //! claims the turn in the total order, and acts when its claim is the only one. Of two claims, that
 //! of the lower member number stays. A claim lasts until its member votes again.
 
-use crate::coordinator::message::Role;
+use crate::certifier::reports::Role;
 use crate::coordinator::{MemberStats, PassiveStats};
 use crate::gcs::TICK_MS;
 use crate::ids::MemberId;

@@ -14,10 +14,10 @@ use super::peers::Peers;
 use super::rejoin;
 use super::reread::Reread;
 use super::start_error::StartError;
+use crate::certifier::parameters::GroupParameters;
+use crate::certifier::replicated::Birth;
 use crate::coordinator::message::Capabilities;
-use crate::coordinator::{
-    Birth, Config as CoreConfig, Coordinator, GroupParameters, compatibility,
-};
+use crate::coordinator::{Config as CoreConfig, Coordinator, compatibility};
 use crate::gcs::egcs::auth::Local;
 use crate::gcs::egcs::disk::{Disk, FileDisk};
 use crate::gcs::egcs::kind::ByLibrary;

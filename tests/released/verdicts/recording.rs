@@ -11,7 +11,8 @@
 //! | `# …` | the kind of that event, and the name of its verdict |
 
 use bytes::Bytes;
-use pgr_core::coordinator::{Bounds, GroupParameters};
+use pgr_core::certifier::open_transactions::Bounds;
+use pgr_core::certifier::parameters::GroupParameters;
 use pgr_core::gcs::{Delivery, Event, MemberInfo, View};
 use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

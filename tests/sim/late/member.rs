@@ -2,10 +2,10 @@
 
 use super::Plant;
 use bytes::Bytes;
+use pgr_core::certifier::parameters::GroupParameters;
+use pgr_core::certifier::replicated::Replicated;
 use pgr_core::coordinator::message::Capabilities;
-use pgr_core::coordinator::{
-    Config, Coordinator, Effect, Event, GcsCommand, GroupParameters, Notice, Outcome, Replicated,
-};
+use pgr_core::coordinator::{Config, Coordinator, Effect, Event, GcsCommand, Notice, Outcome};
 use pgr_core::gcs::{self, MemberInfo, View};
 use pgr_core::group_state::{GroupState, MemberRole};
 use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};

@@ -5,14 +5,16 @@ use super::judge::{Committed, is_serializable};
 use super::member::{MEMBERS, Member, Memory, Setup};
 use super::transaction::{self, Kind, Progress, Step, TABLES, Transaction};
 use bytes::Bytes;
+use pgr_core::certifier::parameters::GroupParameters;
 use pgr_core::certifier::pins::PinStep;
+use pgr_core::certifier::replicated::{Birth, Replicated};
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::header::{
     FLAG_DETACHED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_SCHEMA, ISOLATION_SERIALIZABLE,
 };
 use pgr_core::changeset::{Key, LockMode};
+use pgr_core::coordinator::Event;
 use pgr_core::coordinator::message::{self, Message};
-use pgr_core::coordinator::{Birth, Event, GroupParameters, Replicated};
 use pgr_core::gcs::{self, Delivery};
 use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
 use pgr_core::locks::directory::Order;

@@ -2,13 +2,14 @@
 //! and ended.
 
 use super::bench::*;
+use crate::certifier::reports::Report;
 use crate::changeset::Key;
 use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
 use crate::changeset::encode::{Builder, Taken};
 use crate::changeset::fragment::{FragmentsOf, fragment_header};
 use crate::changeset::header::Header;
-use crate::coordinator::message::{self, Report};
+use crate::coordinator::message;
 use crate::coordinator::{Effect, Event, GcsCommand, Outcome};
 use crate::gcs::Refused;
 use crate::group_state::GroupState;

@@ -95,7 +95,7 @@ fn without_a_majority_writes_are_refused_until_it_is_back() {
 fn members_are_shown_as_they_reported() {
     let mut b = Bench::online();
     let gid = crate::ids::Gid;
-    let report = crate::coordinator::message::Report {
+    let report = crate::certifier::reports::Report {
         horizon: gid(0),
         committed: gid(5),
         flushed: gid(4),

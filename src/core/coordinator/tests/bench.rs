@@ -1,10 +1,11 @@
 //! A test bench for the core. Its engine numbers the messages, and delivers them when a test says
 //! so. Its workers and helpers do what a test tells them.
 
-use crate::coordinator::message::{self, DigestPoint, Report};
-use crate::coordinator::{
-    Bounds, Config, Coordinator, Effect, Event, GcsCommand, GroupParameters, Outcome,
-};
+use crate::certifier::open_transactions::Bounds;
+use crate::certifier::parameters::GroupParameters;
+use crate::certifier::reports::{DigestPoint, Report};
+use crate::coordinator::message;
+use crate::coordinator::{Config, Coordinator, Effect, Event, GcsCommand, Outcome};
 use crate::gcs::{self, Delivery, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};

@@ -3,6 +3,9 @@
 use super::bench::*;
 use crate::certifier::Verdict;
 use crate::certifier::pins::{PREFIX, PinStep};
+use crate::certifier::replicated::Replicated;
+use crate::certifier::reports::Report;
+use crate::certifier::stamp::Stamp;
 use crate::changeset::decode::Changeset;
 use crate::changeset::encode::Builder;
 use crate::changeset::header::{
@@ -11,9 +14,7 @@ use crate::changeset::header::{
 };
 use crate::changeset::{Key, LockMode};
 use crate::codec::Codec;
-use crate::coordinator::message::{self, Report};
-use crate::coordinator::replicated::Replicated;
-use crate::coordinator::stamp::Stamp;
+use crate::coordinator::message;
 use crate::coordinator::testing::changeset;
 use crate::coordinator::{Event, Outcome};
 use crate::ids::{FIRST_NORMAL_OID, Gid, Incarnation, MemberId, MessageId};

@@ -1,12 +1,13 @@
 //! Assignment of changesets to helpers.
 
 use super::bench::*;
+use crate::certifier::parameters::GroupParameters;
+use crate::certifier::reports::Report;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::changeset::{Key, LockMode};
 use crate::coordinator::dispatch::SHARING_MAX;
-use crate::coordinator::message::Report;
 use crate::coordinator::testing::changeset;
-use crate::coordinator::{Effect, Event, Failure, GcsCommand, GroupParameters};
+use crate::coordinator::{Effect, Event, Failure, GcsCommand};
 use crate::gcs;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MessageId};

@@ -2,7 +2,8 @@
 
 use super::ahead::{OF, large};
 use super::bench::*;
-use crate::coordinator::message::{self, Report};
+use crate::certifier::reports::Report;
+use crate::coordinator::message;
 use crate::coordinator::{Event, Outcome};
 use crate::ids::{Incarnation, MemberId, MessageId};
 use crate::limits::{PACE_FIRST_TICKS, PACE_TICKS};

@@ -1,9 +1,11 @@
 //! The minor releases of the members, and the versions of columns.
 
 use super::bench::*;
+use crate::certifier::replicated::{Birth, Replicated};
+use crate::certifier::reports::Report;
 use crate::column_version::Counter;
-use crate::coordinator::message::{self, Report};
-use crate::coordinator::{Birth, Config, Effect, Event, Outcome, Replicated};
+use crate::coordinator::message;
+use crate::coordinator::{Config, Effect, Event, Outcome};
 use crate::gcs;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MessageId};

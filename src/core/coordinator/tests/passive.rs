@@ -1,7 +1,8 @@
 //! A member that can't apply a changeset goes on voting.
 
 use super::bench::*;
-use crate::coordinator::message::{self, DigestPoint, Message, Report, Role, Sender};
+use crate::certifier::reports::{DigestPoint, Report, Role};
+use crate::coordinator::message::{self, Message, Sender};
 use crate::coordinator::{Config, Effect, Event, Failure, GcsCommand, Outcome};
 use crate::gcs;
 use crate::group_state::GroupState;

@@ -1,7 +1,8 @@
 //! Restarts, checkpoints, restored state, and reports.
 
 use super::bench::*;
-use crate::coordinator::message::{self, DigestPoint, ENVELOPE_BYTES, Message, Report};
+use crate::certifier::reports::{DigestPoint, Report};
+use crate::coordinator::message::{self, ENVELOPE_BYTES, Message};
 use crate::coordinator::{Effect, Event, GcsCommand, Outcome};
 use crate::gcs;
 use crate::group_state::GroupState;

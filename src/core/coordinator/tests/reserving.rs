@@ -3,12 +3,13 @@
 
 use super::bench::*;
 use crate::certifier::pins::{self, PinStep};
+use crate::certifier::reports::{Relations, Report};
 use crate::changeset::decode::Changeset;
 use crate::changeset::encode::Builder;
 use crate::changeset::header::FLAG_RESERVED;
 use crate::changeset::header::{FLAG_DETACHED, FLAG_PINS, FLAG_STRICT};
 use crate::codec::Codec;
-use crate::coordinator::message::{self, Message, Relations, Report};
+use crate::coordinator::message::{self, Message};
 use crate::coordinator::testing::changeset;
 use crate::coordinator::{Event, Outcome};
 use crate::gcs::{self, Refused};

@@ -2,9 +2,11 @@
 
 use super::ahead::{OF, deliver_fragment, enveloped, large};
 use super::bench::*;
+use crate::certifier::replicated::Replicated;
+use crate::certifier::reports::Report;
 use crate::changeset::fragment::FragmentsOf;
-use crate::coordinator::message::{self, Message, Report};
-use crate::coordinator::{Config, Effect, Event, GcsCommand, Replicated};
+use crate::coordinator::message::{self, Message};
+use crate::coordinator::{Config, Effect, Event, GcsCommand};
 use crate::ids::{Gid, Incarnation, MessageId};
 use crate::mode::Release;
 

@@ -2,10 +2,11 @@
 
 use super::ahead::{OF, deliver_fragment, encoded_fragment, enveloped, large, reads};
 use super::bench::*;
+use crate::certifier::reports::Report;
 use crate::changeset::encode::Builder;
 use crate::changeset::fragment::{FragmentsOf, fragment_head};
 use crate::changeset::schema::SchemaStep;
-use crate::coordinator::message::{self, Report};
+use crate::coordinator::message;
 use crate::coordinator::{Effect, Event};
 use crate::gcs;
 use crate::group_state::GroupState;

@@ -219,9 +219,9 @@ fn after_the_verdict_a_helper_takes_over() {
 
 #[test]
 fn commit_times_rise_also_over_a_checkpoint() {
+    use crate::certifier::replicated::Replicated;
     use crate::changeset::decode::Changeset;
     use crate::changeset::header::{FLAG_RISING_TIME, Header};
-    use crate::coordinator::replicated::Replicated;
     let (config, bytes) = (
         config(0),
         changeset(GROUP, ME, Incarnation(1), Gid::ZERO, 0, &[]),

@@ -2,8 +2,8 @@
 //! that wait until all members show their commit.
 
 use super::bench::*;
+use crate::certifier::reports::{DigestPoint, Report};
 use crate::changeset::header::FLAG_AWAITED;
-use crate::coordinator::message::{DigestPoint, Report};
 use crate::coordinator::{Effect, Event, GcsCommand, Outcome};
 use crate::gcs::{self, Refused};
 use crate::ids::{Gid, Incarnation};

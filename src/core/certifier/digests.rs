@@ -11,7 +11,7 @@
 //! member with the lowest number wins. A member that has reported another digest, or does so later,
 //! must leave.
 
-use super::message::DigestPoint;
+use super::reports::DigestPoint;
 use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
 use crate::limits::{DIGEST_DECIDE_MESSAGES, DIGEST_POINTS_MAX};

@@ -2,13 +2,13 @@
 //! the same bytes. So no data of a single member may affect the encoding.
 
 use super::digests::Digests;
-use super::event::GroupParameters;
-use super::message::{DigestPoint, Relations, Report, Role};
 use super::open_transactions::{Bounds, FragmentPosition, Fragments, Open, OpenStats};
-use crate::certifier::pins::{PinStep, Pins, Refusal};
-use crate::certifier::questions::Questions;
-use crate::certifier::reshapes::Reshapes;
-use crate::certifier::{self, Certifier, Reservations, Source, Verdict};
+use super::parameters::GroupParameters;
+use super::pins::{PinStep, Pins, Refusal};
+use super::questions::Questions;
+use super::reports::{DigestPoint, Relations, Report, Role};
+use super::reshapes::Reshapes;
+use super::{Certifier, Config, Reservations, Source, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
 use crate::changeset::header::{FLAG_RISING_TIME, Header};
@@ -123,7 +123,7 @@ impl Replicated {
             since_checkpoint: 0,
             since_any: (0, 0),
             referred: 0,
-            certifier: Certifier::new(certifier::Config {
+            certifier: Certifier::new(Config {
                 keys_max: parameters.keys_max,
             }),
             members: BTreeMap::new(),
@@ -629,7 +629,7 @@ impl Replicated {
             [] => Directory::default(),
             rest => Directory::decode(rest)?,
         };
-        let config = certifier::Config {
+        let config = Config {
             keys_max: parameters.keys_max,
         };
         Some(

@@ -327,5 +327,4 @@ impl Codec for Open {
 }
 
 #[cfg(test)]
-#[path = "tests/open.rs"]
 mod tests;

@@ -5,18 +5,15 @@
 //! these only if *all* transactions in the key's window had the group's locks up to their GIDs. The
 //! total order tells that, in `Directory::uncovered`. `certifier/README.md` lists the cases.
 
-use super::event::{Effect, Outcome};
-use super::in_flight::WorkerTicket;
+use super::Verdict;
+use super::pins::{PinStep, Refusal};
 use super::replicated::Replicated;
-use super::step::Coordinator;
-use crate::certifier::Verdict;
-use crate::certifier::pins::{PinStep, Refusal};
+use crate::changeset::Key;
 use crate::changeset::header::{
     FLAG_DETACHED, FLAG_LOCKS_LISTED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA,
     FLAG_STRICT, FLAG_TABLES_COVERED, Header, ISOLATION_SERIALIZABLE,
 };
-use crate::changeset::{Key, LockMode};
-use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId};
+use crate::ids::{FIRST_NORMAL_OID, Gid};
 use crate::locks::directory::Claim;
 use crate::writeset::database::scoped_hash;
 use crate::writeset::footprint::{Access, Footprint, is_read, reshaped};
@@ -56,7 +53,7 @@ enum Unlocked {
 impl Replicated {
     /// Whether a changeset fails, because it has lost its locks and no pins stand for them.
     #[must_use]
-    pub fn fences(
+    pub(super) fn fences(
         &self,
         (header, step): (&Header, Option<&PinStep>),
         claim: Option<Claim>,
@@ -69,7 +66,7 @@ impl Replicated {
     }
 
     /// Certifies a delivered changeset that is not fenced.
-    pub fn judge(
+    pub(crate) fn judge(
         &mut self,
         changeset: (&Header, Option<&PinStep>),
         claim: Option<Claim>,
@@ -106,7 +103,7 @@ impl Replicated {
 
     /// Opens a question about a changeset that has failed, if that is only for its reads. Returns
     /// whether it did.
-    pub fn ask(
+    pub(super) fn ask(
         &mut self,
         header: &Header,
         claim: Claim,
@@ -124,7 +121,7 @@ impl Replicated {
     ///
     /// Locks and writes count like reads: a foreign key reads by a lock, and an insert learns that
     /// its key is free. A schema change counts as a use of the tables that it has [`reshaped`].
-    pub fn used(
+    pub(super) fn used(
         &self,
         (header, step): (&Header, Option<&PinStep>),
         keys: impl Iterator<Item = Key> + Clone,
@@ -237,39 +234,6 @@ impl Replicated {
                 key.flags &= !KEY_WRITES_ONLY;
             }
             key
-        }
-    }
-}
-
-impl Coordinator {
-    /// Answers a session that asks for a prepared transaction in its way.
-    pub(super) fn tell_holder(
-        &mut self,
-        who: WorkerTicket,
-        (hash, mode): (u64, LockMode),
-        after: Gid,
-        out: &mut Vec<Effect>,
-    ) {
-        let outcome = match self.replicated.pins.next_holder(hash, mode, after) {
-            Some(gid) => Outcome::Conflict {
-                relation: 0,
-                gid,
-                origin: MemberId::default(),
-            },
-            None => Outcome::BarrierReached {
-                gid: self.replicated.last_gid(),
-            },
-        };
-        self.verdict(Some(who), outcome, out);
-    }
-
-    /// Tells the lock manager of the directory, if that has another version than `before`.
-    pub(super) fn show_directory(&mut self, before: u64, out: &mut Vec<Effect>) {
-        let directory = &self.replicated.directory;
-        if directory.version != before {
-            let copy = Box::new(directory.clone());
-            out.push(Effect::Directory(copy, self.replicated.last_gid()));
-            self.follow_roster(out);
         }
     }
 }
