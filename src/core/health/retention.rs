@@ -51,8 +51,14 @@ impl Space {
         let room = self.free.saturating_add(kept);
         let worthwhile = (room / 2).min(self.data.unwrap_or(u64::MAX));
         let for_copy = room.saturating_sub(SHORT_BYTES.max(room / 8));
+        // A witness refuses writes when its disk is used up, so what others have must not fill it.
+        let most = match self.data {
+            None => room.saturating_sub(2 * LOG_RESERVE_BYTES),
+            Some(_) => u64::MAX,
+        };
         let least = bounds::LOG_KEEP_BYTES.get() as u64;
         bounds::LOG_KEEP_BYTES.note(kept > least);
+        let (least, worthwhile) = (least.min(most), worthwhile.min(most));
         Retention {
             bytes: self.keep_size.unwrap_or(least.max(worthwhile)),
             copy: copy.map(|gid| (gid, for_copy)),
@@ -219,7 +225,24 @@ mod tests {
         assert_eq!(kept(space(90, Some(100))), 50);
         assert_eq!(kept(space(990, Some(0))), 1);
         assert_eq!(kept(space(990, None)), 500);
-        assert_eq!(space(0, None).retention(0, None).bytes, GB);
+        assert_eq!(space(0, Some(9)).retention(0, None).bytes, GB);
+    }
+
+    #[test]
+    fn what_a_witness_keeps_of_its_own_accord_leaves_room_for_writes() {
+        for megabytes in [300, 800, 1200, 3000] {
+            let (room, data) = (megabytes << 20, None);
+            let space = |free| Space {
+                keep_size: None,
+                free,
+                data,
+            };
+            let keep = space(1).retention(room - 1, None);
+            assert!(
+                !space(room - keep.bytes.max(keep.unasked_bytes)).is_used_up(),
+                "{megabytes}"
+            );
+        }
     }
 
     #[test]
