@@ -55,6 +55,8 @@ fn a_move_refuses_what_it_would_lose_and_closes_its_source_to_all() {
         "BEGIN READ WRITE; ALTER TABLE t DROP CONSTRAINT one; COMMIT",
     );
     shows("start", true, "all tables are copied");
+    shows("status", false, "may have changed rows of: public.t");
+    shows("compare", true, "1 tables, 2 rows");
     shows("status", true, "--to follows --from");
     with("SELECT lo_create(4711)", "SELECT lo_unlink(4711)", &|| {
         shows("switch", false, "large objects");
@@ -72,6 +74,15 @@ fn a_move_refuses_what_it_would_lose_and_closes_its_source_to_all() {
         "ALTER TABLE t ALTER tenant TYPE int4",
         &|| shows("switch", false, "public.t.tenant numeric"),
     );
+
+    let rewrite = |sign| format!("ALTER TABLE t ALTER tenant TYPE int4 USING tenant {sign} 100");
+    with(&rewrite('+'), &rewrite('-'), &|| {
+        shows("switch", false, "run `pgr move compare` first");
+        shows("compare", false, "DIFFERENT: public.t");
+        shows("switch", false, "run `pgr move compare` first");
+    });
+    shows("compare", true, "1 tables, 2 rows");
+    on_old("CREATE TEMP TABLE own (); ALTER TABLE own ADD v int4").expect("no note");
 
     shows("switch", true, "--to is open");
     let refusal = on_old("INSERT INTO t VALUES (3, 3)").expect_err("it is closed");

@@ -4,13 +4,14 @@ use super::end::MoveSide;
 use local_group::{LocalGroupError, Result};
 use postgres_protocol::escape::escape_literal;
 
-/// The tables that a publication of all tables has.
+/// The tables that a publication of all tables has, but for those of the move.
 pub const TABLES: &str = "SELECT oid::regclass FROM pg_class
-    WHERE relkind = 'r' AND relpersistence = 'p' AND oid >= 16384";
+    WHERE relkind = 'r' AND relpersistence = 'p' AND oid >= 16384
+    AND relnamespace::regnamespace::text <> 'pgr_move'";
 
 /// Counts and hashes the rows that each session sees, in whatever order they come.
 pub fn compare(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
-    let tables = from.list(&format!("{TABLES} AND oid <> 'pgr_move.state'::regclass"))?;
+    let tables = from.list(TABLES)?;
     let (mut rows, mut different) = (0, Vec::new());
     for table in tables.iter().map(String::as_str).chain(["pg_largeobject"]) {
         let sql = format!(

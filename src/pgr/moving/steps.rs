@@ -10,10 +10,21 @@ use local_group::Result;
 use postgres_protocol::escape::escape_literal;
 use std::time::{Duration, Instant};
 
-/// The table has one row, which travels like any other. So a new mark at the subscriber says that
-/// all earlier transactions are there, whatever positions the publisher uses.
+/// The first table has one row, which travels like any other. So a new mark at the subscriber says
+/// that all earlier transactions are there, whatever positions the publisher uses.
+///
+/// A schema change can change rows, which logical replication does not carry. So the trigger notes
+/// each, until a comparison has found the rows equal.
 const OWN_OBJECTS: &str = "DROP SCHEMA IF EXISTS pgr_move CASCADE; CREATE SCHEMA pgr_move;
     CREATE TABLE pgr_move.state (mark uuid PRIMARY KEY, connection_limit int4 NOT NULL);
+    CREATE TABLE pgr_move.altered (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), name text NOT NULL);
+    CREATE FUNCTION pgr_move.note() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
+        SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+        INSERT INTO pgr_move.altered (name) SELECT DISTINCT objid::regclass::text FROM pg_event_trigger_ddl_commands()
+        WHERE classid = 'pg_class'::regclass AND object_type IN ('table', 'table column') AND schema_name <> 'pg_temp'; END $$;
+    CREATE EVENT TRIGGER pgr_move ON ddl_command_end
+        WHEN TAG IN ('ALTER TABLE', 'CREATE TABLE', 'CREATE TABLE AS', 'SELECT INTO') EXECUTE FUNCTION pgr_move.note();
+    ALTER EVENT TRIGGER pgr_move ENABLE ALWAYS;
     DROP PUBLICATION IF EXISTS pgr_move; CREATE PUBLICATION pgr_move FOR ALL TABLES";
 const MARK: &str = "SELECT mark FROM pgr_move.state";
 /// Whether the move has begun with `--run-as-owner`, which also holds for the way back. Other roles
@@ -113,6 +124,7 @@ impl Move {
             println!("{} is {state}", end.flag);
         }
         self.check_fit()?;
+        self.check_unaltered()?;
         let begun = Instant::now();
         self.catch_up()?;
         let (from, to, seconds) = (self.from.flag, self.to.flag, begun.elapsed().as_secs_f64());
@@ -135,19 +147,39 @@ impl Move {
             "clients were kept out for {:.1} s",
             begun.elapsed().as_secs_f64()
         );
-        contents::compare(&mut reader, &mut self.to)
+        contents::compare(&mut reader, &mut self.to)?;
+        // Those of the snapshots.
+        let notes = "SELECT coalesce(array_agg(id), '{}') FROM pgr_move.altered";
+        let (here, there) = (reader.value(notes)?, self.to.value(notes)?);
+        self.to.execute("COMMIT")?;
+        for (end, ids) in [(&mut self.from, here), (&mut self.to, there)] {
+            let ids = escape_literal(&ids);
+            end.execute(&format!(
+                "DELETE FROM pgr_move.altered WHERE id = ANY ({ids})"
+            ))?;
+        }
+        Ok(())
+    }
+
+    fn check_unaltered(&mut self) -> Result<()> {
+        let what = "run `pgr move compare` first, because a schema change may have changed rows of";
+        let tables = "SELECT DISTINCT name FROM pgr_move.altered ORDER BY 1";
+        self.from.refuse(what, tables)?;
+        self.to.refuse(what, tables)
     }
 
     fn switch(&mut self, target: &str) -> Result<()> {
         let mut begun = Instant::now();
         if self.to.subscribes()? {
             self.check_following()?;
+            self.check_unaltered()?;
             self.check_way_back(target)?;
             contents::refresh_views(&mut self.from, &mut self.to)?;
             self.catch_up()?;
             begun = Instant::now();
             self.with_source_closed(|this| {
                 checks::fit(&mut this.from, &mut this.to, this.runs_as_owner)?;
+                this.check_unaltered()?;
                 contents::carry_sequences(&mut this.from, &mut this.to)
             })?;
             self.to
