@@ -23,8 +23,11 @@ const LOG_SEQUENCES: &str =
     FROM pg_class WHERE relpersistence = 'u' AND relkind = 'S'";
 
 /// Subscribers may lack such a table, and without a key it would take no UPDATE any more.
-const WOULD_BE_PUBLISHED: &str = "SELECT string_agg(oid::regclass::text, ', ') FROM pg_class
+const WOULD_BE_PUBLISHED: &str = "SELECT string_agg(oid::regclass::text, ', ') FROM pg_class c
     WHERE relpersistence = 'u' AND relkind = 'r' AND (EXISTS (SELECT FROM pg_publication WHERE puballtables)
+        OR EXISTS (SELECT FROM pg_partition_ancestors(c.oid) JOIN pg_class a ON a.oid = relid
+            WHERE a.oid IN (SELECT prrelid FROM pg_publication_rel)
+                OR a.relnamespace IN (SELECT pnnspid FROM pg_publication_namespace))
         OR relnamespace IN (SELECT pnnspid FROM pg_publication_namespace))";
 
 /// A database whose limit is -2 is half dropped.
@@ -39,7 +42,7 @@ pub(super) fn make_logged() -> Result<()> {
         if let Some(tables) = query::first(WOULD_BE_PUBLISHED)? {
             let message = format!("unlogged tables would become part of a publication: {tables}");
             return Err(PgError::new("55000", message)
-                .detail("Replication makes them logged, and a publication has all logged tables of their schema.")
+                .detail("Replication makes them logged, and a publication has all logged tables of their schema or their parent.")
                 .hint("If they may be published, run ALTER TABLE ... SET LOGGED. Otherwise set \"replication_unlogged_tables\" to \"local\" for this database."));
         }
         for next in [LOG_TABLES, LOG_SEQUENCES] {

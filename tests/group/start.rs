@@ -350,6 +350,11 @@ fn start_makes_unlogged_relations_logged_also_in_a_closed_database() {
         &SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
     );
     group.execute(1, "DROP PUBLICATION everything");
+    let parent = "CREATE TABLE whole (v int4) PARTITION BY LIST (v);
+        CREATE UNLOGGED TABLE part PARTITION OF whole DEFAULT; CREATE PUBLICATION one FOR TABLE whole";
+    group.execute(1, parent);
+    assert_refused(&group, parent, &SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    group.execute(1, "DROP PUBLICATION one; DROP TABLE whole");
     group.execute(1, START);
     group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
     group.execute(2, "ALTER DATABASE archive ALLOW_CONNECTIONS true");
