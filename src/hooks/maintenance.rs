@@ -3,6 +3,7 @@
 use crate::pg::guard::boundary;
 use crate::pg::relation::Handle;
 use crate::pg::sys;
+use crate::pg::withheld;
 use crate::utility::everywhere;
 
 #[unsafe(no_mangle)]
@@ -18,8 +19,13 @@ extern "C" fn pgr_do_rebuilds(index: u32) {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_index_build_ends(index: u32) {
+    boundary(|| withheld::end_of(index));
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_validates_index(index: u32) {
-    boundary(|| crate::pg::withheld::resume(index));
+    boundary(|| withheld::resume(index));
 }
 
 #[unsafe(no_mangle)]

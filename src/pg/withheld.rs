@@ -12,8 +12,8 @@ use std::cell::Cell;
 use std::ffi::{CString, c_int};
 
 thread_local! {
-    /// Whether the current statement has withheld any, also in an earlier transaction.
-    static HAS_WITHHELD: Cell<bool> = const { Cell::new(false) };
+    /// For what the current statement has last withheld any, also in an earlier transaction.
+    static WITHHELD_FOR: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
 /// Calls a function of the shim that gives a list of C strings.
@@ -42,6 +42,7 @@ pub(super) fn needless(relation: u32) -> Result<Vec<CString>> {
         let name = c_string(name)?;
         let look_up = match kind {
             Kind::Function => sys::pgr_shim_function_definitions,
+            Kind::Relation => sys::pgr_shim_relation_definitions,
             Kind::Type => sys::pgr_shim_type_definitions,
         };
         // SAFETY: a C string.
@@ -56,7 +57,7 @@ pub(super) fn needless(relation: u32) -> Result<Vec<CString>> {
 /// Withholds them until [`end`] or [`forget`].
 pub(super) fn begin(relation: u32, names: &[CString]) -> Result<()> {
     for name in names {
-        HAS_WITHHELD.set(true);
+        WITHHELD_FOR.set(Some(relation));
         // SAFETY: a C string.
         guard::call0(|e| unsafe { sys::pgr_shim_withhold(name.as_ptr(), e) })?;
     }
@@ -69,7 +70,7 @@ pub(super) fn begin(relation: u32, names: &[CString]) -> Result<()> {
 
 /// Called when a concurrent build computes again, in a later transaction.
 pub fn resume(index: u32) -> Result<()> {
-    if HAS_WITHHELD.get() {
+    if WITHHELD_FOR.get().is_some() {
         settle()?;
         begin(index, &needless(index)?)?;
     }
@@ -90,6 +91,14 @@ pub(super) fn settle() -> Result<()> {
     Ok(())
 }
 
+/// Called when an index is built. A library that the statement loads later has no part in it.
+pub fn end_of(index: u32) -> Result<()> {
+    match WITHHELD_FOR.get() == Some(index) {
+        true => settle(),
+        false => Ok(()),
+    }
+}
+
 /// Called before each commit. What a function of an index runs ends nothing.
 pub fn end() -> Result<()> {
     match has_some() && !backend::is_restricted() {
@@ -105,8 +114,8 @@ pub fn end_statement() -> Result<()> {
 
 /// Called when a transaction or a subtransaction is rolled back.
 pub fn forget() {
-    if HAS_WITHHELD.get() && !backend::is_restricted() {
-        HAS_WITHHELD.set(false);
+    if WITHHELD_FOR.get().is_some() && !backend::is_restricted() {
+        WITHHELD_FOR.set(None);
         // SAFETY: frees a list, and raises nothing.
         unsafe { sys::pgr_shim_forget_withheld() };
     }

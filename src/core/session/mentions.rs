@@ -1,4 +1,5 @@
-//! Which names a definition mentions, by itself or through the functions and types that it uses.
+//! Which names a definition mentions, by itself or through the functions, types and tables that it
+//! uses.
 //!
 //! This looks at words, and knows no language. So it may find too much. What it misses is refused
 //! when the code reads it.
@@ -14,8 +15,10 @@ pub struct Mentions(BTreeSet<Vec<u8>>);
 pub enum Kind {
     /// Also an operator or an aggregate.
     Function,
-    /// Also a table or a view, which have a type of their name.
+    /// Also that of a table's rows.
     Type,
+    /// A table or a view that is queried.
+    Relation,
 }
 
 fn is_of_word(byte: u8) -> bool {
@@ -52,6 +55,51 @@ fn words(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     all.filter(|word| !word.is_empty())
 }
 
+/// Words, names in quotes, and single other bytes.
+fn tokens(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        text = text.trim_ascii_start();
+        let length = match text.split_first()? {
+            (b'"', rest) => rest
+                .iter()
+                .position(|b| *b == b'"')
+                .map_or(1, |end| end + 2),
+            _ => text.iter().take_while(|b| is_of_word(**b)).count().max(1),
+        };
+        text.split_off(..length)
+    })
+}
+
+/// The names that stand where a query reads a relation. A policy often has a secret's name, so a
+/// variable with the name of its table must not count.
+fn queried(text: &[u8]) -> Vec<Vec<u8>> {
+    let (mut names, mut is_in_list, mut is_next, mut was_name) = (Vec::new(), false, false, false);
+    for token in tokens(text) {
+        let word = token.to_ascii_lowercase();
+        let follows_name = std::mem::take(&mut was_name);
+        match &*word {
+            b"from" | b"join" => (is_in_list, is_next) = (true, true),
+            b"table" => is_next = true,
+            b"select" | b"where" | b"group" | b"order" | b"into" | b";" => {
+                (is_in_list, is_next) = (false, false)
+            }
+            b"," => is_next = is_in_list,
+            b"." => is_next = follows_name,
+            b"only" => {}
+            b"(" => is_next &= is_in_list,
+            _ if std::mem::take(&mut is_next) => {
+                let quoted = token
+                    .strip_prefix(b"\"")
+                    .and_then(|t| t.strip_suffix(b"\""));
+                names.push(quoted.map_or(word, <[u8]>::to_vec));
+                was_name = true;
+            }
+            _ => {}
+        }
+    }
+    names
+}
+
 fn dotted_names(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let split =
         move |more: &'static [u8]| text.split(move |b| !is_of_word(*b) && !more.contains(b));
@@ -70,7 +118,11 @@ impl Mentions {
         while let Some(text) = texts.pop() {
             found.extend(dotted_names(&text));
             let functions = callees(&text).map(|name| (Kind::Function, name));
-            for object in functions.chain(words(&text).map(|name| (Kind::Type, name))) {
+            let types = words(&text).map(|name| (Kind::Type, name));
+            let relations = queried(&text)
+                .into_iter()
+                .map(|name| (Kind::Relation, name));
+            for object in functions.chain(types).chain(relations) {
                 if !asked.contains(&object) {
                     texts.extend(definitions(object.0, &object.1)?);
                     asked.insert(object);
@@ -92,6 +144,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_relation_counts_only_where_it_is_queried() {
+        let text = r#"f(account text) RETURNS TABLE(id int, note text) AS $$SELECT account, x
+            FROM ONLY s.A one, ("B b" JOIN c ON one.v = c.v) WHERE g(account, 1); TABLE d$$"#;
+        let names = queried(text.as_bytes());
+        let names = Vec::from_iter(names.iter().map(|name| String::from_utf8_lossy(name)));
+        assert_eq!(names, ["s", "a", "B b", "c", "d"]);
+    }
+
+    #[test]
     fn calls_are_followed_and_only_whole_names_count() {
         let functions = [
             (
@@ -110,6 +171,7 @@ mod tests {
             let all = match kind {
                 Kind::Function => &functions[..],
                 Kind::Type => &types,
+                Kind::Relation => &[],
             };
             let found = all.iter().filter(|f| f.0.as_bytes() == wanted);
             Ok::<_, ()>(found.map(|f| f.1.into()).collect())

@@ -744,6 +744,7 @@ extern int	pgr_shim_origin_drop(const char *name, ErrorData **edata);
 extern int	pgr_shim_computed_definitions(Oid relation, List **out, ErrorData **edata);
 extern int	pgr_shim_function_definitions(const char *name, List **out, ErrorData **edata);
 extern int	pgr_shim_type_definitions(const char *name, List **out, ErrorData **edata);
+extern int	pgr_shim_relation_definitions(const char *name, List **out, ErrorData **edata);
 extern int	pgr_shim_fold_constants(Oid relation, ErrorData **edata);
 
 /* shim_withheld.c */

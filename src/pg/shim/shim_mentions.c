@@ -61,7 +61,10 @@ add_tree(Node *node, List **texts)
 		return query_tree_walker((Query *) node, add_tree, texts, QTW_EXAMINE_RTES_BEFORE);
 	if (IsA(node, RangeTblEntry))
 	{
-		add_type(get_rel_type_id(((RangeTblEntry *) node)->relid), texts);
+		char	   *name = get_rel_name(((RangeTblEntry *) node)->relid);
+
+		if (name != NULL)
+			*texts = lappend(*texts, psprintf("FROM \"%s\"", name));
 		return false;
 	}
 	if (IsA(node, Const) && !((Const *) node)->constisnull &&
@@ -284,20 +287,14 @@ add_casts(Oid type, List **texts)
 	table_close(rel, AccessShareLock);
 }
 
-/* What a query of a relation may run: its columns' types, its rules and its policies. */
 static void
-add_relation(Oid relid, List **texts)
+add_columns(Oid relid, List **texts)
 {
 	CatCList   *columns = SearchSysCacheList1(ATTNUM, ObjectIdGetDatum(relid));
 
 	for (int i = 0; i < columns->n_members; i++)
 		add_type(((Form_pg_attribute) GETSTRUCT(&columns->members[i]->tuple))->atttypid, texts);
 	ReleaseSysCacheList(columns);
-	if (get_rel_relkind(relid) == RELKIND_VIEW)
-		add_stored(RewriteRelationId, RewriteRelRulenameIndexId, Anum_pg_rewrite_ev_class, relid,
-				   Anum_pg_rewrite_ev_action, texts);
-	add_stored(PolicyRelationId, PolicyPolrelidPolnameIndexId, Anum_pg_policy_polrelid, relid,
-			   Anum_pg_policy_polqual, texts);
 }
 
 static List *
@@ -320,15 +317,43 @@ type_definitions(const char *name)
 		add_stored(ConstraintRelationId, ConstraintTypidIndexId, Anum_pg_constraint_contypid, type->oid,
 				   Anum_pg_constraint_conbin, &texts);
 		if (OidIsValid(type->typrelid))
-			add_relation(type->typrelid, &texts);
+			add_columns(type->typrelid, &texts);
 	}
 	ReleaseSysCacheList(types);
 	return texts;
 }
 
-/* Likewise, the texts of the types, tables and views with this name. */
+/* Likewise, the texts of the types with this name. */
 int
 pgr_shim_type_definitions(const char *name, List **out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = strlen(name) < NAMEDATALEN ? type_definitions(name) : NIL);
+}
+
+static List *
+relation_definitions(const char *name)
+{
+	CatCList   *relations = SearchSysCacheList1(RELNAMENSP, CStringGetDatum(name));
+	List	   *texts = NIL;
+
+	for (int i = 0; i < relations->n_members; i++)
+	{
+		Form_pg_class form = (Form_pg_class) GETSTRUCT(&relations->members[i]->tuple);
+
+		if (form->oid >= FirstNormalObjectId && form->relkind == RELKIND_VIEW)
+			add_stored(RewriteRelationId, RewriteRelRulenameIndexId, Anum_pg_rewrite_ev_class, form->oid,
+					   Anum_pg_rewrite_ev_action, &texts);
+		if (form->relrowsecurity)
+			add_stored(PolicyRelationId, PolicyPolrelidPolnameIndexId, Anum_pg_policy_polrelid, form->oid,
+					   Anum_pg_policy_polqual, &texts);
+	}
+	ReleaseSysCacheList(relations);
+	return texts;
+}
+
+/* Likewise, the texts of the views with this name, and of the policies of such tables. */
+int
+pgr_shim_relation_definitions(const char *name, List **out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = strlen(name) < NAMEDATALEN ? relation_definitions(name) : NIL);
 }

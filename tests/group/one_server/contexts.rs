@@ -257,6 +257,18 @@ fn a_custom_parameter_travels_only_where_code_may_read_it() {
         run(&mut client, sql);
     }
 
+    // A table's policy does not count for a variable of its name.
+    let guarded = "CREATE TABLE account (token text); ALTER TABLE account ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY p ON account USING (token = current_setting('test.key'));
+        CREATE FUNCTION digits(account text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower(account)';
+        CREATE INDEX ON t (digits(id::text));
+        CREATE TABLE parts (v text) PARTITION BY LIST (v);
+        CREATE INDEX ON parts (digits(v)); CREATE INDEX ON parts USING gin (v gin_trgm_ops)";
+    run(&mut client, guarded);
+    // Nor does a library that the statement loads for its next index.
+    let mut new = session(&group, 2, "SET pg_trgm.similarity_threshold = 0.5");
+    run(&mut new, "CREATE TABLE part PARTITION OF parts DEFAULT");
+
     // Other members would compute something else than the session.
     let by_name = "CREATE FUNCTION by_name(text) RETURNS int4 IMMUTABLE PARALLEL SAFE
         RETURN length(current_setting('test.' || $1, true));

@@ -28,6 +28,16 @@ pgr_rebuilds(Oid index)
 		pgr_do_rebuilds(index);
 }
 
+/* The functions of an index have run for all rows. */
+extern void pgr_do_index_build_ends(Oid index);
+
+static inline void
+pgr_index_build_ends(Oid index)
+{
+	if (unlikely(pgr_withheld_settings != NULL))
+		pgr_do_index_build_ends(index);
+}
+
 /* A concurrent build begins to add the rows that have come meanwhile. */
 extern void pgr_do_validates_index(Oid index);
 
