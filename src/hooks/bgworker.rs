@@ -6,7 +6,7 @@ use crate::member::resync::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
 use crate::process::wait::{Topic, Wait};
-use crate::process::{databases, disks, drain, left, membership};
+use crate::process::{databases, disks, drain, left, membership, rights};
 use crate::utility::classify;
 use pgr_core::datadir::diverged;
 use pgr_core::datadir::resync_files::{self, Adoption, locations};
@@ -114,6 +114,9 @@ pub fn gate() -> Result<()> {
         return Err(left::closed());
     }
     if !databases::is_replicated(mine) {
+        if let Some(why) = rights::doubt().filter(|_| backend::is_client()) {
+            return Err(rights::unknown(why));
+        }
         return inherited::check_entry(mine);
     }
     if crate::pg::databases::is_extension_worker() {
@@ -135,7 +138,7 @@ pub fn gate() -> Result<()> {
     drain::enter();
     if let Some(why) = obstacle_to_writes() {
         if shmem::lock_state().mode().refuses_stale_reads() && !membership::may_see_old_data() {
-            return Err(unknown_rights(&why));
+            return Err(rights::unknown(&why));
         }
         backend::set_default_read_only(true)?;
         set_read_only(true);
@@ -147,31 +150,13 @@ pub fn gate() -> Result<()> {
     Ok(())
 }
 
-fn unknown_rights(why: &str) -> PgError {
-    PgError::new(
-        "57P03",
-        "this member can't tell whether a role may still log in",
-    )
-    .detail(format!(
-        "It admits only superusers and members of pg_monitor, because {why}."
-    ))
-    .hint("Connect to another member of the group.")
-}
-
 /// Like [`gate`], for physical replication, which has no database but gets all data.
 pub fn sender_gate() -> Result<()> {
     if shmem::try_shared().is_none() || decoding::is_in_recovery() {
         return Ok(());
     }
     membership::set_monitor(crate::pg::databases::is_monitor()?);
-    let why = match (databases::has_group(), left::database()) {
-        _ if membership::may_see_old_data() => return Ok(()),
-        (false, 0) => return Ok(()),
-        (false, _) => "it has left its replication group",
-        (true, _) if shmem::group().is_online() && obstacle_to_writes().is_none() => return Ok(()),
-        (true, _) => "it is not online in its replication group",
-    };
-    Err(unknown_rights(why))
+    rights::doubt().map_or(Ok(()), |why| Err(rights::unknown(why)))
 }
 
 /// Waits until the database is open, unless it never will be. Many workers are started only once.

@@ -11,7 +11,7 @@ extern "C" fn pgr_runs_subscriptions(database: u32) -> bool {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_wakes_subscriptions() {
-    boundary(crate::member::restored::check_not_pending);
+    boundary(crate::member::restored::check_not_held);
 }
 
 #[unsafe(no_mangle)]

@@ -94,7 +94,7 @@ fn archive_recovery_ends() -> Result<()> {
         has_locks: false,
         name: name.clone(),
     });
-    restored::mark()
+    restored::note_tasks()
         .and_then(|()| process::left::leave(left.as_ref()))
         .map_err(|e| {
             PgError::new(

@@ -112,7 +112,9 @@ pub fn forget(secret: &str) -> io::Result<()> {
 
 /// Fails for a copy that nobody has asked to join.
 pub fn check_signal() -> std::result::Result<(), String> {
-    refuse_if(join_signal::is_missing(Path::new(shmem::DATA_DIR)))
+    let data_dir = Path::new(shmem::DATA_DIR);
+    refuse_if(join_signal::is_missing(data_dir))?;
+    refuse_if(join_signal::is_beside_original(data_dir))
 }
 
 /// Called before a server joins or moves. Fails if it is a snapshot that nobody has asked to.

@@ -462,6 +462,7 @@ fn begin_and_run(
         no_uring,
     } = started.map_err(|e| e.to_string())?;
     join_signal::settle(data_dir).map_err(|e| e.to_string())?;
+    subscription::wake_launcher();
     parts.core.adopt(passed);
     if let Some(why) = no_uring {
         elog::log(

@@ -41,7 +41,7 @@ pub fn are_run_here(database: u32) -> bool {
     let runs = || shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1;
     (!databases::is_replicated(database) || runs())
         && !(databases::has_group() && inherited::has(database))
-        && !restored::is_pending()
+        && !restored::holds_subscriptions()
 }
 
 /// Called with the message of each error. That of a subscription's worker is kept for `pgr move`,

@@ -6,8 +6,9 @@ use super::{databases, starting};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem};
 use pgr_core::datadir::database_list::List;
-use pgr_core::datadir::group_file;
 use pgr_core::datadir::left_group::{self, Left};
+use pgr_core::datadir::restored::Task;
+use pgr_core::datadir::{group_file, join_signal};
 use pgr_core::group_state::GroupState;
 use std::io;
 use std::path::Path;
@@ -32,6 +33,9 @@ pub fn has(oid: u32) -> bool {
 /// database takes no writes.
 pub fn leave(left: Option<&Left>) -> io::Result<()> {
     let data_dir = Path::new(shmem::DATA_DIR);
+    if join_signal::is_unasked_copy(data_dir)? {
+        Task::Subscriptions.note(data_dir)?;
+    }
     shmem::with_state_lock(|| {
         // This file must be written first. After a crash, the server then either accepts no writes
         // or is still a member.

@@ -18,6 +18,7 @@ pub mod lost_xids;
 pub mod membership;
 pub mod pids;
 pub mod refused;
+pub mod rights;
 pub mod singleton;
 pub mod starting;
 pub mod view;

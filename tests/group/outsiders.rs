@@ -101,6 +101,32 @@ fn a_member_that_is_cut_off_serves_others_only_if_its_configuration_says_so() {
     clerk.batch_execute("TABLE t").expect("a read");
 }
 
+#[test]
+fn a_local_database_honours_no_old_right_either() {
+    let group = group("outsiders-local", 2, INIT);
+    let first = &group.servers[0];
+    let mut admin = group.client(1);
+    for sql in [
+        "SET replication_local_databases = own",
+        "CREATE DATABASE own",
+    ] {
+        admin.batch_execute(sql).expect(sql);
+    }
+    let table = "CREATE TABLE t (); GRANT SELECT ON t TO clerk";
+    first.execute("own", table, table).expect(table);
+    let mut clerk = log_in(first, "user=clerk dbname=own").expect("a login");
+    clerk.batch_execute("TABLE t").expect("a read");
+    group.servers[1].kill().expect("kill");
+    await_state(first, "no_quorum");
+    assert_closed(clerk.batch_execute("TABLE t"), "a read");
+    assert_closed(log_in(first, "user=clerk dbname=own"), "a login");
+    first
+        .execute("own", "a read", "TABLE t")
+        .expect("a superuser's read");
+    group.start(2);
+    wait_for(TIMEOUT, || clerk.batch_execute("TABLE t").ok()).expect("a read");
+}
+
 fn members(group: &TestGroup) -> i32 {
     group.state(1).members
 }

@@ -7,7 +7,8 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use support::{TIMEOUT, TestGroup, await_state, group};
+use support::archive::Restored;
+use support::{Incident, TIMEOUT, TestGroup, await_state, group, incidents};
 
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY)";
 
@@ -143,6 +144,27 @@ fn a_snapshot_takes_the_place_of_its_member_elsewhere_only_if_it_is_asked_to() {
     third.stop(StopMode::Fast).expect("stop");
     fs::write(third.data.join("join.signal"), "").expect("write");
     assert_comes_back(&group, 3, 4, 100);
+}
+
+#[test]
+fn a_snapshot_beside_its_member_does_not_take_its_address() {
+    let group = group("snapshot-beside", 3, TABLE);
+    let third = &group.servers[2];
+    third.stop(StopMode::Fast).expect("stop");
+    copy(&third.data, &group.dir.join("snapshot"));
+    let Restored(trial) = &Restored::prepare(third, "snapshot", "no.signal", "");
+    let gcs = fs::read_to_string(third.data.join("postgresql.conf")).expect("settings");
+    let gcs = gcs
+        .lines()
+        .rfind(|line| line.starts_with("replication_gcs"));
+    (trial.configure(&format!("{}\n", gcs.expect("its address")))).expect("configure");
+    incidents::declare(trial, &[Incident::Failure]);
+    trial.start(TIMEOUT).expect("start");
+    let failure = await_state(trial, "failed").failure.expect("a reason");
+    assert!(failure.contains("join.signal"), "{failure}");
+    group.start(3);
+    write(&group, 3);
+    assert_eq!(group.assert_identical(), 100);
 }
 
 #[test]

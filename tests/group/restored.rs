@@ -212,3 +212,81 @@ fn a_restore_builds_the_index_that_its_member_had_yet_to_build() {
         assert!(is_valid, "{}", restored.log_tail(30));
     }
 }
+
+#[test]
+fn a_restored_database_that_lacks_an_index_admits_only_superusers() {
+    let mut options = support::options(1);
+    options.configuration += "max_prepared_transactions = 1\n";
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY, v int4); CREATE INDEX late ON t (v); CREATE ROLE clerk LOGIN";
+    let group = support::group_with("restored-unbuilt", options, init);
+    let server = &group.servers[0];
+    group.execute(
+        1,
+        "BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'p'",
+    );
+    archive::base_backup(server, "backup", &[]).expect("a backup");
+    let settings = "restore_command = 'false'\nmax_worker_processes = 0\nhot_standby = off";
+    let Restored(restored) = &Restored::start(server, "backup", "recovery.signal", settings);
+    let admin = |database, sql| restored.execute(database, sql, sql);
+    wait_for(TIMEOUT, || admin("postgres", "SELECT").ok()).expect("a login without workers");
+
+    // As on a member that was behind, before the first login.
+    let aside = "UPDATE pg_index SET indisvalid = false, indisready = false WHERE indexrelid = 'late'::regclass";
+    let oid: u32 = query_one(
+        restored,
+        "postgres",
+        "SELECT oid FROM pg_database WHERE datname = 'app'",
+    )
+    .expect("OID");
+    let task = format!("pg_group.unbuilt.{oid}");
+    assert!(restored.data.join(&task).exists());
+    admin("app", aside).expect(aside);
+    signal(restored, &task);
+    let clerk =
+        || postgres::Client::connect(&(restored.url("app") + " user=clerk"), postgres::NoTls);
+    let refusal = || format!("{:?}", clerk().err());
+    assert!(refusal().contains("no background worker"), "{}", refusal());
+    restored.stop(StopMode::Fast).expect("stop");
+    restored
+        .configure("max_worker_processes = 2\n")
+        .expect("configure");
+    restored.start(TIMEOUT).expect("start");
+    assert!(refusal().contains("log says why"), "{}", refusal());
+    admin("app", "COMMIT PREPARED 'p'").expect("a superuser's login");
+    clerk().expect("the index is built");
+    assert!(!restored.data.join(&task).exists());
+}
+
+#[test]
+fn a_copy_for_a_trial_runs_no_subscription_of_a_local_database() {
+    let group = group("restored-local", 1, "");
+    let (server, mut admin) = (&group.servers[0], group.client(1));
+    for sql in [
+        "SET replication_local_databases = own",
+        "CREATE DATABASE own",
+    ] {
+        admin.batch_execute(sql).expect(sql);
+    }
+    server.execute("own", FEED, FEED).expect(FEED);
+    let has_run = |server: &Server| {
+        server
+            .log_tail(1000)
+            .contains("for subscription \"feed\" has started")
+    };
+    wait_for(TIMEOUT, || has_run(server).then_some(())).expect("the original runs it");
+    archive::base_backup(server, "backup", &[]).expect("a backup");
+    let Restored(copy) = &Restored::start(server, "backup", "no.signal", "");
+    let has_looked =
+        "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'LogicalLauncherMain'";
+    let has_looked = || {
+        query_one::<i64>(copy, "own", has_looked)
+            .ok()
+            .filter(|count| *count == 1)
+    };
+    wait_for(TIMEOUT, has_looked).expect("the launcher rests");
+    assert!(query_one::<bool>(copy, "own", IS_FED).expect(IS_FED));
+    let stop = "ALTER DATABASE app STOP REPLICATION";
+    copy.execute("own", stop, stop).expect(stop);
+    assert!(!query_one::<bool>(copy, "own", IS_FED).expect(IS_FED));
+    assert!(!has_run(copy), "{}", copy.log_tail(30));
+}

@@ -2,7 +2,8 @@
 //! it knows a leader that a majority follows.
 //!
 //! A short loss of the leader, such as an election, only delays commits. After
-//! [`GroupParameters::quorum_ticks`](crate::certifier::parameters::GroupParameters) writes are refused.
+//! [`GroupParameters::quorum_ticks`](crate::certifier::parameters::GroupParameters) writes are
+//! refused.
 
 use crate::ids::Gid;
 

@@ -14,6 +14,7 @@ pub mod missing;
 pub mod offer;
 pub mod postponed;
 pub mod replayed;
+pub mod restored;
 pub mod resync_files;
 pub mod room;
 pub mod small_bounds;

@@ -122,9 +122,7 @@ impl Recovery<'_> {
                     POSTGRES_PASSWORD must be those of the old group";
         let mut session = server.session_or_refusal()?.map_err(during(step))?;
         way.check(&mut session, &self.scratch())?;
-        if self.is_trial {
-            enter_all(&mut session).map_err(during("checking the databases"))?;
-        }
+        enter_all(&mut session, self.is_trial).map_err(during("checking the databases"))?;
         server.stop()
     }
 }
@@ -169,13 +167,19 @@ fn forget_other_machine(data: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Fails for a database that does not open.
-fn enter_all(session: &mut Connection) -> libpq::Result<()> {
+/// The first login to a database builds the indexes that it lacks. A trial fails for one that does
+/// not open.
+fn enter_all(session: &mut Connection, is_trial: bool) -> libpq::Result<()> {
     let open = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
     for row in session.query(open)? {
-        let name = row.text(0);
-        Connection::open(&session.same_server().with("dbname", name))
-            .map_err(|error| libpq::Error::new(format!("database {name}: {error}")))?;
+        let (name, server) = (row.text(0), session.same_server());
+        match Connection::open(&server.with("dbname", name).with("connect_timeout", 0)) {
+            Ok(_) => {}
+            Err(error) if is_trial => {
+                return Err(libpq::Error::new(format!("database {name}: {error}")));
+            }
+            Err(error) => say(&format!("warning: database {name} does not open: {error}")),
+        }
     }
     Ok(())
 }

@@ -3,8 +3,8 @@
 
 use super::nodes::{node, nodes};
 use crate::pg::guard::{PgError, Result, boundary};
-use crate::pg::{relation, sys};
-use crate::process::{left, membership};
+use crate::pg::{backend, decoding, relation, sys};
+use crate::process::{left, membership, rights};
 use crate::worker::{consistency, errors, fresh};
 use pgr_core::ids::FIRST_NORMAL_OID;
 
@@ -20,7 +20,7 @@ extern "C" fn check_permissions(
     _permissions: *mut sys::List,
     _reports: bool,
 ) -> bool {
-    if fresh::refuses_rows() {
+    if refuses_rows() {
         boundary(|| refuse(entries));
     }
     true
@@ -28,14 +28,26 @@ extern "C" fn check_permissions(
 
 /// Called before a large object is opened, or the value of a sequence is shown.
 pub fn check_outside_executor() -> Result<()> {
-    match fresh::refuses_rows() {
+    match refuses_rows() {
         true => Err(refusal(sys::AccessShareLock)),
         false => Ok(()),
     }
 }
 
+fn refuses_rows() -> bool {
+    fresh::refuses_rows() || doubt_in_local_database().is_some()
+}
+
+fn doubt_in_local_database() -> Option<&'static str> {
+    let is_local = !membership::is_member() && !left::has(backend::database());
+    (is_local && backend::is_client() && !decoding::is_in_recovery()).then(rights::doubt)?
+}
+
 /// The error for a statement that locks rows in this mode.
 fn refusal(mode: u32) -> PgError {
+    if let Some(why) = doubt_in_local_database() {
+        return rights::unknown(why);
+    }
     match (fresh::is_left_behind(), mode) {
         (true, sys::AccessShareLock) => left::closed(),
         (true, _) => left::refused(),

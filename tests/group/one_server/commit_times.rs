@@ -91,7 +91,7 @@ fn a_restore_stops_at_a_local_commit_only_with_all_earlier_ones_of_the_group() {
         before
     };
 
-    // The member is behind at the first two of these commits, but only by a later row at the second.
+    // The member is behind at the first two commits, but at the second only by a later row.
     let point = "replication-apply";
     super::stop_at(&group, 3, point, || drop(insert(&group, 1, 0..1)));
     let short = commit_own();
