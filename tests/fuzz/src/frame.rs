@@ -3,9 +3,9 @@
 
 use crate::allocation::at_most;
 use bytes::Bytes;
+use pgr_core::certifier::reports::{DigestPoint, Report};
 use pgr_core::coordinator::cancel;
 use pgr_core::coordinator::message;
-use pgr_core::certifier::reports::{DigestPoint, Report};
 use pgr_core::gcs::Chunks;
 use pgr_core::gcs::egcs::codec::CodecError;
 use pgr_core::gcs::egcs::log::{Checkpoint, Entry, EntryKind, Seen};
