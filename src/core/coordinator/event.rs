@@ -297,7 +297,8 @@ pub enum Event {
     },
     /// [`gcs::TICK_MS`] has passed.
     Tick,
-    /// This failed member claims the turn to resync, or gives it back; see [`super::resync`].
+    /// This failed member claims the turn to resync, or gives it back; see
+    /// [`crate::moving::resync`].
     ClaimResync(bool),
     /// This member can't keep up with the others, or can again.
     Lagging(bool),
