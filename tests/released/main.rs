@@ -3,6 +3,7 @@
 mod column_versions;
 mod composites;
 mod counters;
+mod modes;
 mod planned_upgrade;
 mod relabelled;
 mod skews;
@@ -183,6 +184,25 @@ fn what_0_6_0_stored_opens_and_goes_on() {
     whole_server_opens_and_goes_on(&RELEASE_0_6_0);
 }
 
+#[test]
+fn what_each_release_stored_opens_with_one_member_lost() {
+    let releases = [
+        RELEASE_0_1_0,
+        RELEASE_0_2_0,
+        RELEASE_0_3_0,
+        RELEASE_0_4_0,
+        RELEASE_0_5_0,
+        RELEASE_0_6_0,
+    ];
+    for (release, members) in releases.iter().zip([[2, 3], [1, 3], [1, 2]].iter().cycle()) {
+        let group = started(
+            unpack(release.name, release.depth, &support::bin_dir()),
+            members,
+        );
+        has_all_rows(&group, release);
+    }
+}
+
 fn whole_server_opens_and_goes_on(release: &Release) {
     let group = open(release, &support::bin_dir());
     has_all_rows(&group, release);
@@ -256,6 +276,21 @@ fn goes_on(mut group: TestGroup, release: &Release) {
 
 /// Unpacks a stored group, and starts it with these programs.
 fn open(release: &Release, bin: &Path) -> TestGroup {
+    started(unpack(release.name, release.depth, bin), &[1, 2, 3])
+}
+
+fn started(group: TestGroup, members: &[usize]) -> TestGroup {
+    for number in members {
+        group.start_quietly(*number);
+    }
+    for number in members {
+        group.await_online(*number);
+    }
+    group
+}
+
+/// `depth` counts the folders of the archive above those of the members.
+fn unpack(name: &str, depth: u8, bin: &Path) -> TestGroup {
     static OPENED: AtomicU32 = AtomicU32::new(0);
     // A group keeps the addresses of its members, which others may use on this machine.
     network::enter_own().unwrap_or_else(|e| panic!("{e}"));
@@ -264,10 +299,10 @@ fn open(release: &Release, bin: &Path) -> TestGroup {
     std::fs::create_dir(&dir).expect("a new folder");
     let account = Account::for_dir(&dir).unwrap_or_else(|e| panic!("{e}"));
     account.own(&dir).unwrap_or_else(|e| panic!("{e}"));
-    let archive = folder().join(format!("{}.tar.xz", release.name));
+    let archive = folder().join(format!("{name}.tar.xz"));
     let archive = std::fs::File::open(archive).expect("stored");
     let mut unpack = account.command("tar", &dir);
-    unpack.args(["xJf", "-", &format!("--strip-components={}", release.depth)]);
+    unpack.args(["xJf", "-", &format!("--strip-components={depth}")]);
     let unpacked = unpack.stdin(archive).status();
     assert!(unpacked.expect("tar").success());
     let bin = reachable_programs(bin, &dir, &account).unwrap_or_else(|e| panic!("{e}"));
@@ -286,14 +321,7 @@ fn open(release: &Release, bin: &Path) -> TestGroup {
     // Only root has got a network of its own. Else another run of this test may have the addresses.
     let is_free = |s| TcpListener::bind(group.group_address(s)).is_ok();
     wait_for(TIMEOUT, || group.servers.iter().all(is_free).then_some(())).expect("free addresses");
-    let group = TestGroup::of(Some(group));
-    for number in 1..=group.servers.len() {
-        group.start_quietly(number);
-    }
-    for number in 1..=group.servers.len() {
-        group.await_online(number);
-    }
-    group
+    TestGroup::of(Some(group))
 }
 
 /// Compares the results of `NAME.rows` on all members that run.
