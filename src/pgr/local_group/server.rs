@@ -4,6 +4,7 @@ use super::libpq::{self, Connection, Conninfo, Libpq};
 use super::{Account, LocalGroupError, Result};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use postgres::error::SqlState;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -326,22 +327,30 @@ impl Server {
             super::AT_ONCE
         );
         // A restore drops it for a moment.
-        self.connect_with("postgres", &options).or_else(|error| {
-            match error.cause.contains("3D000") {
-                true => self.connect_with("template1", &options),
-                false => Err(error),
+        match self.try_connect("postgres", &options) {
+            Err(e) if e.code() == Some(&SqlState::INVALID_CATALOG_NAME) => {
+                self.connect_with("template1", &options)
             }
-        })
+            outcome => outcome.map_err(|e| self.refused("postgres", &e)),
+        }
+    }
+
+    fn try_connect(
+        &self,
+        database: &str,
+        more: &str,
+    ) -> std::result::Result<postgres::Client, postgres::Error> {
+        postgres::Client::connect(&(self.url(database) + more), postgres::NoTls)
     }
 
     fn connect_with(&self, database: &str, more: &str) -> Result<postgres::Client> {
-        postgres::Client::connect(&(self.url(database) + more), postgres::NoTls).map_err(|e| {
-            LocalGroupError::on(
-                self,
-                format!("connecting to database {database}"),
-                super::db_error(&e),
-            )
-        })
+        self.try_connect(database, more)
+            .map_err(|e| self.refused(database, &e))
+    }
+
+    fn refused(&self, database: &str, error: &postgres::Error) -> LocalGroupError {
+        let step = format!("connecting to database {database}");
+        LocalGroupError::on(self, step, super::db_error(error))
     }
 
     /// Connects to a database with libpq, for code that also serves members on other machines.
