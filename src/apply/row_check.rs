@@ -1,6 +1,5 @@
 //! Questions about the rows of a table, and the answers of all members (`member/row_check.rs`).
 
-use super::sequences::is_ours;
 use crate::member::row_check;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys};
@@ -9,7 +8,6 @@ use crate::worker::inquiry;
 use pgr_core::changeset::header::Header;
 use pgr_core::coordinator::row_check::Content;
 use pgr_core::ids::Gid;
-use pgr_core::shmem::SlotNo;
 use pgr_core::shmem::answers::{Answer, Subject};
 use pgr_core::shmem::row_check::Question;
 use std::time::Duration;
@@ -17,12 +15,10 @@ use std::time::Duration;
 /// How long the order of commits waits for the snapshot. The process is there already, so it needs
 /// much less.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long it waits for a session that also locks all tables, and reads all sequences.
-const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles a message that [`crate::member::row_check`] has sent on some member.
 pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result<()> {
-    // A later release may have other messages.
+    // Another release may have other messages.
     let (Some(content), Some((header, gid))) = (Content::decode(content), position) else {
         return Ok(());
     };
@@ -52,13 +48,6 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
         Content::Changes { gid, since, sums } => {
             row_check::compare_changes(header.origin, (gid, since), &sums);
         }
-        Content::Copy { session } => {
-            let slots = shmem::shared().slots().len();
-            if is_ours(header) && (session as usize) < slots {
-                let about = (SlotNo(session), session);
-                await_snapshot(&shmem::applied().copy, about, gid, COPY_TIMEOUT)?;
-            }
-        }
     }
     Ok(())
 }
@@ -70,28 +59,19 @@ fn ask(relation: u32, gid: Gid, is_known: bool) -> Result<()> {
         .process()
         .filter(|_| is_known && row_check::is_due_here())
     {
+        // All lower GIDs are visible now, and higher ones come after this transaction.
         Some(process) => {
-            await_snapshot(&checks.question, (process, relation), gid, SNAPSHOT_TIMEOUT)
+            checks.question.ask(shmem::my_slot(), relation, gid);
+            latch::wake(process);
+            let waited = await_release(&checks.question, gid, SNAPSHOT_TIMEOUT, || false);
+            checks.question.close(gid);
+            waited.map(drop)
         }
         None => {
             row_check::begin_here();
             row_check::does_not_know(gid)
         }
     }
-}
-
-/// All lower GIDs are visible now, and higher ones come after this transaction.
-fn await_snapshot(
-    question: &Question,
-    (process, about): (SlotNo, u32),
-    gid: Gid,
-    timeout: Duration,
-) -> Result<()> {
-    question.ask(shmem::my_slot(), about, gid);
-    latch::wake(process);
-    let waited = await_release(question, gid, timeout, || false);
-    question.close(gid);
-    waited.map(drop)
 }
 
 /// Waits until a process has its snapshot, or `is_gone`. Returns whether it has closed the

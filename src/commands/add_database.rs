@@ -8,7 +8,6 @@ use super::start_stop::{self, MembershipGuard, suitable};
 use super::visit::{self, DONE};
 use crate::member::databases::{self as messages, Change};
 use crate::member::helpers::system_views;
-use crate::member::resync::own_data;
 use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
@@ -69,8 +68,7 @@ pub fn visitor(work: Background) -> Result<()> {
     let done = match work {
         Background::DatabaseAdder => add_current().map(|()| String::new()),
         Background::DatabaseChecker => check().map(|()| String::new()),
-        Background::UnloggedLister => local_objects::unlogged_tables(),
-        _ => own_data::content().map(Option::unwrap_or_default),
+        _ => local_objects::unlogged_tables(),
     };
     let (sqlstate, message) = &shmem::applied().databases.answer;
     message.set(&done.as_ref().map_or_else(PgError::message, String::clone));

@@ -10,7 +10,7 @@ use crate::member::{row_check, snapshot_keeper};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::Reads;
 use crate::pg::heap::Snapshot;
-use crate::pg::{backend, copy, latch, locks, shmem, snapshots, sys, transaction};
+use crate::pg::{backend, latch, locks, shmem, snapshots, sys, transaction};
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::process::{channel, membership};
@@ -49,7 +49,7 @@ pub fn export() -> Result<String> {
     if transaction::has_one_snapshot() {
         SHARED.set(gid);
     }
-    let file = snapshots::export(copy::active_snapshot(), snapshots::source())?;
+    let file = snapshots::export(snapshots::active(), snapshots::source())?;
     Ok(name(&file, gid))
 }
 

@@ -2,7 +2,7 @@
 
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
-use crate::pg::{copy, shmem, snapshots, transaction};
+use crate::pg::{shmem, snapshots, transaction};
 use crate::process::membership;
 use crate::process::xact_log::number_of;
 use crate::worker::{barrier, consistency, group_xid};
@@ -35,7 +35,7 @@ pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
 
 /// `pg_current_snapshot()`: `xmin`, `xmax`, and the ids that are running.
 pub fn snapshot() -> Result<Vec<u64>> {
-    let mut snapshot = LOG.snapshot(&copy::active_snapshot())?;
+    let mut snapshot = LOG.snapshot(&snapshots::active())?;
     // Without fresh reads, a ROLLBACK does not wait for its message.
     let rolled_back = group_xid::rolled_back();
     snapshot

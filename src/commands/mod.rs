@@ -1,10 +1,10 @@
 //! The SQL commands and functions of Postgres-R. See `README.md`.
 
-pub mod accepting;
 pub mod add_database;
 pub mod exports;
 pub mod failover_slots;
 pub mod group_xids;
+pub mod invite;
 pub mod local_objects;
 pub mod lock_waits;
 pub mod remove_member;

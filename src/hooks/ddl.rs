@@ -1,6 +1,6 @@
 //! START and STOP REPLICATION, and refused statements.
 
-use crate::commands::{accepting, add_database, local_objects, start_stop};
+use crate::commands::{add_database, local_objects, start_stop};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::Handle;
 use crate::pg::{guc, sys, text};
@@ -60,17 +60,6 @@ extern "C" fn pgr_do_shares_unlogged() -> bool {
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_worker_connected() {
     boundary(|| singleton::enter(crate::worker::singleton::take_over));
-}
-
-#[unsafe(no_mangle)]
-unsafe extern "C" fn pgr_accept_replication(
-    name: *const c_char,
-    group: *const c_char,
-    top_level: bool,
-) {
-    // SAFETY: PostgreSQL passes C strings.
-    let (name, group) = unsafe { (CStr::from_ptr(name), CStr::from_ptr(group)) };
-    boundary(|| accepting::accept(name, group, top_level));
 }
 
 #[unsafe(no_mangle)]

@@ -1,7 +1,7 @@
 //! Main functions of helpers, and of the other background workers.
 
 use crate::apply::{helper, maintenance_worker, rebuild};
-use crate::commands::{accepting, add_database};
+use crate::commands::add_database;
 use crate::member;
 use crate::member::helpers::system_views;
 use crate::pg::background::{self, Background};
@@ -26,7 +26,6 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
             Background::ViewMakerForOne => system_views::main_for_one(),
             Background::CollationSurvey => member::collations::main(),
             Background::RowChecker => member::row_check::main(),
-            Background::TableCopier => accepting::copier(),
             Background::Sender => member::resync::processes::sender(),
             Background::Receiver => member::resync::processes::receiver(),
             Background::Inspector => member::resync::own_data::inspector(),
@@ -37,8 +36,7 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
             Background::SlotCopier => member::failover::copier::main(),
             Background::DatabaseChecker
             | Background::DatabaseAdder
-            | Background::UnloggedLister
-            | Background::ContentLister => add_database::visitor(kind),
+            | Background::UnloggedLister => add_database::visitor(kind),
         }
     });
 }

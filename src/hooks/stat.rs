@@ -1,11 +1,10 @@
 //! The functions behind the statistics views, and those that give a copy of the database.
 
-use crate::commands::accepting::provider;
+use crate::commands::invite;
 use crate::commands::stat;
 use crate::pg::guard::boundary;
 use crate::pg::{configuration, sys};
 use crate::process::group_time;
-use crate::utility::defaults;
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pg_stat_get_replication_group(call: sys::FunctionCallInfo) -> sys::Datum {
@@ -62,13 +61,7 @@ unsafe extern "C" fn pg_stat_get_replication_conflicts(call: sys::FunctionCallIn
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pg_replication_copy_start(call: sys::FunctionCallInfo) -> sys::Datum {
     // SAFETY: PostgreSQL passes the call.
-    boundary(|| unsafe { provider::start(call, defaults::keep_one_database) })
-}
-
-/// See shim_copy.c.
-#[unsafe(no_mangle)]
-extern "C" fn pgr_copy_rows(relation: u32, after: i64) -> sys::Datum {
-    boundary(|| provider::rows(relation, after.cast_unsigned()))
+    boundary(|| unsafe { invite::invite(call) })
 }
 
 #[unsafe(no_mangle)]

@@ -44,16 +44,13 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
 
 /// Makes this server one that has a copy of a group's database, and has not joined yet. The
 /// coordinator goes on from there.
-pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()> {
+pub fn enter(state: &State, list: &List) -> Result<()> {
     let data_dir = Path::new(shmem::DATA_DIR);
-    let entered = configured().and_then(|options| {
+    let entered = configured().and_then(|_| {
         let failed = |e: std::io::Error| e.to_string();
         start::forget(&data_dir.join(DIR)).map_err(|e| e.to_string())?;
         forget_failures().map_err(failed)?;
         join_signal::settle(data_dir).map_err(failed)?;
-        if let Some(invitation) = invitation {
-            backup::accept(&options.secret, invitation).map_err(failed)?;
-        }
         begin_at(state.group, &state.name, state.gid, list);
         membership::adopt_formats(state);
         shmem::with_state_lock(|| {

@@ -5,7 +5,7 @@
 use super::trust;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
-use pgr_core::datadir::group_file::{self, INVITATION, remove_file};
+use pgr_core::datadir::group_file::{INVITATION, remove_file};
 use pgr_core::datadir::{join_signal, missing};
 use pgr_core::gcs::egcs::invitation;
 use pgr_core::gcs::egcs::secret::Secret;
@@ -79,17 +79,6 @@ pub fn invited(secret: &str) -> std::result::Result<Option<(Trust, u32)>, String
         credentials: trust::of_files()?.unwrap_or(found.credentials),
     };
     Ok(Some((trust, found.until)))
-}
-
-/// Takes an invitation in place of a secret that is left from another group. A file outside of the
-/// data directory stays.
-pub fn accept(secret: &str, invitation: &str) -> io::Result<()> {
-    forget(secret)?;
-    group_file::replace(
-        Path::new(shmem::DATA_DIR),
-        INVITATION,
-        invitation.as_bytes(),
-    )
 }
 
 /// Keeps the secret that a member has given for the invitation.

@@ -141,11 +141,6 @@ pub fn main() -> Result<()> {
     ))
 }
 
-/// Surveys the database of this process, which is the group's only one. Called in a transaction.
-pub fn survey_only() -> Result<()> {
-    keep(used_here()?)
-}
-
 fn keep(used: ByLibrary<bool>) -> Result<()> {
     store(&shmem::server().used_collations, used);
     if used == stored() {

@@ -114,7 +114,7 @@ fn idle() -> Result<()> {
         if !databases::has_group() {
             newcomer.join_if_empty()?;
         }
-        // ACCEPT REPLICATION makes this server a member without a request.
+        // An empty server becomes a member without a request.
         if ending() || shmem::group().database.load(Ordering::SeqCst) != 0 {
             return Ok(Some(None));
         }

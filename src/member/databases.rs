@@ -45,7 +45,7 @@ pub enum Change {
     Add { database: u32 },
     /// New databases are replicated from now on.
     AddFuture {},
-    /// Only the database with number 0 is replicated from now on.
+    /// Only the database with number 0 is replicated from now on. Only earlier releases send it.
     KeepOne {},
     /// Only a question: whether the template of a CREATE DATABASE is copied. The first begins that.
     Copy {

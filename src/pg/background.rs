@@ -17,8 +17,6 @@ pub enum Background {
     CollationSurvey,
     /// Compares rows with other members.
     RowChecker,
-    /// Copies tables for ACCEPT REPLICATION.
-    TableCopier,
     /// Sends a new copy of the data.
     Sender,
     /// Stores one.
@@ -35,8 +33,6 @@ pub enum Background {
     DatabaseAdder,
     /// Lists its unlogged tables.
     UnloggedLister,
-    /// Looks whether it is empty.
-    ContentLister,
     /// Does maintenance for a session of another member.
     MaintenanceWorker,
     /// Holds a snapshot that a session of another member has exported.
@@ -48,13 +44,12 @@ pub enum Background {
 }
 
 impl Background {
-    const ALL: [Background; 19] = [
+    const ALL: [Background; 17] = [
         Self::IndexBuilder,
         Self::ViewMaker,
         Self::ViewMakerForOne,
         Self::CollationSurvey,
         Self::RowChecker,
-        Self::TableCopier,
         Self::Sender,
         Self::Receiver,
         Self::Inspector,
@@ -63,7 +58,6 @@ impl Background {
         Self::DatabaseChecker,
         Self::DatabaseAdder,
         Self::UnloggedLister,
-        Self::ContentLister,
         Self::MaintenanceWorker,
         Self::SnapshotKeeper,
         Self::TemplateCopier,
@@ -88,18 +82,15 @@ impl Background {
             Self::ViewMaker | Self::ViewMakerForOne => c"replication view creation",
             Self::CollationSurvey => c"replication collation survey",
             Self::RowChecker => c"replication comparison",
-            Self::TableCopier | Self::Sender | Self::Receiver | Self::Inspector => {
-                c"replication copy"
-            }
+            Self::Sender | Self::Receiver | Self::Inspector => c"replication copy",
             Self::MaintenanceWorker => c"replication deputy",
             Self::SnapshotKeeper => c"replication snapshot keeper",
             Self::TemplateCopier => c"replication template copy",
             Self::SlotKeeper => c"replication slot keeper",
             Self::SlotCopier => c"replication slot copy",
-            Self::DatabaseChecker
-            | Self::DatabaseAdder
-            | Self::UnloggedLister
-            | Self::ContentLister => c"replication start",
+            Self::DatabaseChecker | Self::DatabaseAdder | Self::UnloggedLister => {
+                c"replication start"
+            }
         }
     }
 

@@ -7,7 +7,6 @@ pub mod catalog;
 pub mod catalog_values;
 pub mod commit_gid;
 pub mod configuration;
-pub mod copy;
 pub mod crash_mark;
 pub mod databases;
 pub mod decoding;

@@ -14,6 +14,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const _: () = assert!(EXPORTS_MAX == sys::PGR_EXPORTS_MAX as usize);
 
+/// The snapshot of the query that is running.
+#[must_use]
+pub fn active() -> Snapshot {
+    // SAFETY: reads the state of this process.
+    Snapshot(unsafe { sys::pgr_shim_active_snapshot() })
+}
+
 /// A snapshot of this moment, which is valid until the next call. The transaction has an older one.
 pub fn take() -> Result<Snapshot> {
     // SAFETY: writes to a live local.

@@ -1,8 +1,9 @@
 //! Which databases are replicated.
 //!
 //! Members know a database by a *number*: its OID, which is the same on all of them. The exception
-//! is the *founding* database, with which the group began. Its number is 0, because ACCEPT
-//! REPLICATION gives it another OID. `pg_group.state` has that OID, even after a DROP.
+//! is the *founding* database, with which the group began. Its number is 0, because it has
+//! another OID on a member that came by ACCEPT REPLICATION of an earlier release. `pg_group.state`
+//! has that OID, even after a DROP.
 //!
 //! Marks in `pg_shdepend` say which databases belong to the group. So they are as durable as their
 //! databases, and come with base backups. A mark has a tag of the group, so it means nothing to the

@@ -20,7 +20,7 @@ use crate::process::view::others;
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases};
 use crate::worker::detached::Sent;
-use crate::worker::inquiry::{self, Silence};
+use crate::worker::inquiry::{self, Need, Silence};
 use crate::worker::{barrier, fresh, outcome};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::ids::Gid;
@@ -420,7 +420,17 @@ fn ask(change: &Change) -> Result<Option<Answer>> {
         return Ok(None);
     }
     let sent = messages::send(change, inquiry::TASK.0, &[])?;
-    let silence = Silence::Consents(MEMBER_TIMEOUT, "it can make this change");
+    let silence = match change {
+        // A member whose first database has another OID could never apply it.
+        Change::AddFuture {} => Silence::Forbids(
+            MEMBER_TIMEOUT,
+            Need {
+                what: "replicate new databases",
+                instead: "remove it",
+            },
+        ),
+        _ => Silence::Consents(MEMBER_TIMEOUT, "it can make this change"),
+    };
     Ok(inquiry::ask(&sent, silence)?.objection().cloned())
 }
 

@@ -2,14 +2,13 @@
 
 use super::databases::make;
 use crate::capture::transaction as captured;
-use crate::commands::{add_database, local_objects, set_locks, start_stop, visit};
+use crate::commands::{add_database, local_objects, set_locks, start_stop};
 use crate::member::databases::Change;
-use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
-use crate::pg::{backend, elog, shmem};
+use crate::pg::{elog, shmem};
+use crate::process::databases;
 use crate::process::founding::Founding;
-use crate::process::{databases, failover};
 use crate::worker::errors;
 use pgr_core::mode::Release;
 use std::ffi::CStr;
@@ -68,44 +67,4 @@ pub fn update() -> Result<()> {
 fn not_yet(what: &str) -> PgError {
     PgError::new("0A000", format!("cannot {what} yet"))
         .hint("Try again when all members run this release.")
-}
-
-/// Lets the group replicate only the database of this session, which another server is about to
-/// accept. That must give up nothing but empty databases of initdb.
-pub fn keep_one_database() -> Result<()> {
-    start_stop::privileged("accept")?;
-    let own = backend::database();
-    if !databases::is_replicated(own) || databases::number(own) == 0 && !databases::are_several() {
-        return Ok(());
-    }
-    captured::announce()?;
-    let since = captured::now();
-    let refused = |why: String| {
-        PgError::new(
-            "0A000",
-            "cannot copy one database of a replication group that has several",
-        )
-        .detail(why)
-        .hint("Add the member with pgr join, or from a base backup.")
-    };
-    if databases::number(own) != 0 {
-        return Err(refused("The group has begun in another database.".into()));
-    }
-    if !failover::shared().is_empty() {
-        return Err(refused("The group has failover slots.".into()));
-    }
-    if !shmem::group().all_run(Release::V0_4) {
-        return Err(not_yet("copy one database of this replication group"));
-    }
-    for oid in databases::all().into_iter().filter(|oid| *oid != own) {
-        let name = backend::database_name(oid)?.unwrap_or_default();
-        if !databases::is_for_maintenance(name.as_bytes()) {
-            return Err(refused(format!("The group also has database \"{name}\".")));
-        }
-        let content = visit::run(Background::ContentLister, oid)?;
-        if !content.is_empty() {
-            return Err(refused(format!("Database \"{name}\" has {content}.")));
-        }
-    }
-    make(&Change::KeepOne {}, since)
 }

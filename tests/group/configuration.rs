@@ -1,6 +1,5 @@
 //! ALTER SYSTEM ... FOR GROUP, and `pgr config`.
 
-use crate::accepting::other_server;
 use crate::copies::empty_server;
 use crate::held::{Held, await_waiting};
 use crate::manual::{psql, recipe, recipes};
@@ -14,9 +13,7 @@ use postgres::{Client, NoTls};
 use std::fs;
 use std::process::{Child, Command};
 use support::archive::{Restored, base_backup};
-use support::{
-    Incident, TIMEOUT, TestGroup, await_state, filled_first, group, group_with, incidents,
-};
+use support::{Incident, TIMEOUT, TestGroup, await_state, group, incidents};
 
 const INIT: &str = "CREATE EXTENSION injection_points;
     CREATE ROLE intern LOGIN; CREATE ROLE tuner LOGIN;
@@ -395,25 +392,6 @@ fn members_that_lag_crash_or_come_later_have_the_rules_before_clients() {
         .batch_execute("ALTER SYSTEM RESET pg_hba FOR GROUP");
     assert!(outcome(reset).starts_with("25006"));
     assert_rejected(&first, "tuner");
-}
-
-#[test]
-fn one_database_is_not_copied_without_the_configuration() {
-    let mut group = group_with("configuration-accept", filled_first(2), "CREATE TABLE t ()");
-    let server = other_server(&group);
-    group.servers.push(server.clone());
-    let run = |database, sql| outcome(server.connect(database).expect("login").batch_execute(sql));
-    let set = "ALTER SYSTEM SET work_mem = '5MB' FOR GROUP";
-    assert!(run("app", set).starts_with("55000"));
-    group.execute(1, set);
-    let accept = "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app";
-    let refusal = run("app", accept);
-    assert!(refusal.contains("has a configuration"), "{refusal}");
-    group.execute(1, "ALTER SYSTEM RESET work_mem FOR GROUP");
-    assert_eq!(run("app", accept), "");
-    // Its database `postgres` is not replicated.
-    assert_eq!(run("postgres", set), "");
-    await_answer(&group.servers[1], "SHOW work_mem", "5MB");
 }
 
 /// Three times `pgr run`, each with a loopback address and a folder of its own. `home` lends them

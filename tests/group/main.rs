@@ -2,7 +2,6 @@
 //!
 //! `PGR_BINDIR` names the programs (`make test` sets it to the build with assertions).
 
-mod accepting;
 mod behind;
 mod bounds;
 mod btree;
@@ -70,7 +69,6 @@ mod restored;
 mod resync;
 mod retry;
 mod retry_batches;
-mod role_oids;
 mod rows;
 mod savepoints;
 mod schema;

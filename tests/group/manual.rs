@@ -1,7 +1,6 @@
 //! The recipes of the manual, from the pages' own text, on servers with three databases. Only
 //! addresses, folders and numbers of the examples are replaced.
 
-use crate::accepting::other_server;
 use local_group::Server;
 use local_group::group::query_one;
 use local_group::server::wait_for;
@@ -10,7 +9,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use support::stock::stock;
-use support::{TIMEOUT, TestGroup, await_state, filled_first, group, group_with, options};
+use support::{TIMEOUT, TestGroup, await_state, group, group_with, options};
 
 /// Ends an init file that has created table `t`.
 pub const MORE_DATABASES: &str = "\n\\c postgres
@@ -346,24 +345,6 @@ fn members_come_and_go_until_the_majority_is_lost() {
     await_state(&first, "no_quorum");
     psql(&first, "app", &recipe("outage: The majority is lost"));
     assert_replicates(&first, &add(&mut group, "pgr: Add a member"));
-}
-
-#[test]
-fn a_server_with_other_databases_accepts_that_of_a_new_group() {
-    let mut group = group_with(
-        "manual-accept",
-        filled_first(2),
-        "CREATE TABLE t AS SELECT 7",
-    );
-    let server = other_server(&group);
-    group.servers.push(server.clone());
-    psql(&server, "postgres", "ALTER DATABASE app RENAME TO shop");
-    psql(
-        &server,
-        "postgres",
-        &recipe("local-locks: A server with other databases"),
-    );
-    assert_eq!(psql(&server, "app", "TABLE t"), "7");
 }
 
 #[test]

@@ -251,22 +251,8 @@ fn members_that_keep_their_data_vote_and_hold_nobody_back() {
     third.stop(StopMode::Fast).expect("stop");
     group.start(3);
 
-    // Member 2 comes back as the manual says.
+    // Member 2 leaves with what only it has.
     admin(second, "ALTER DATABASE app STOP REPLICATION");
-    admin(second, "DROP DATABASE app");
-    admin(second, "CREATE DATABASE app TEMPLATE template0");
-    set(
-        second,
-        &format!("SET replication_provider = '{}'", first.url("app")),
-    );
-    group.execute(
-        2,
-        &format!(
-            "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP {}",
-            group.state(1).group
-        ),
-    );
-    group.await_value(second, "SELECT count(*) FROM t", 20000);
     second.connect("own").expect("its own database");
     assert!(!log(second).contains(REPLACED));
     assert_eq!(log(second).matches("was terminated by signal").count(), 3);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// With one of these variables, a seed makes another script or runs on another group.
-const VARIATIONS: [&str; 3] = ["WITHOUT", "STEPS", "ACCEPTED"];
+const VARIATIONS: [&str; 2] = ["WITHOUT", "STEPS"];
 
 pub struct Stored {
     path: PathBuf,

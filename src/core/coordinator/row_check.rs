@@ -41,11 +41,6 @@ pub enum Content {
         /// The sums.
         sums: Sums,
     },
-    /// A session of the sender is about to copy its database as of this message's GID.
-    Copy {
-        /// Process slot of the session.
-        session: u32,
-    },
 }
 
 impl Content {
@@ -78,11 +73,10 @@ impl Content {
                 let sums = sums.map(|sum| format!("{sum:x}")).join(" ");
                 format!("changes {gid} {since} {sums}")
             }
-            Content::Copy { session } => format!("copy {session}"),
         }
     }
 
-    /// Decodes a message. `None` if it is of a later release.
+    /// Decodes a message. `None` if it is of another release.
     #[must_use]
     pub fn decode(content: &[u8]) -> Option<Content> {
         let words: Vec<&str> = std::str::from_utf8(content).ok()?.split(' ').collect();
@@ -131,9 +125,6 @@ impl Content {
                     .collect::<Option<Vec<u64>>>()?
                     .try_into()
                     .ok()?,
-            }),
-            ["copy", session] => Some(Content::Copy {
-                session: session.parse().ok()?,
             }),
             _ => None,
         }

@@ -4,7 +4,6 @@ pub mod computed;
 pub mod hash;
 pub mod image;
 pub mod layout;
-pub mod packed;
 pub mod piece;
 pub mod text;
 pub mod tuple;

@@ -16,13 +16,12 @@ use super::pacer::Pacer;
 use super::ranges::Ranges;
 use super::readers::Readers;
 use super::role_oids::RoleOids;
-use super::row_check::{Checks, Question};
+use super::row_check::Checks;
 use super::row_hashes::RowHashes;
 use super::search_hints::SearchHints;
 use super::swap::SwapRequest;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
 use super::table_changes::TableChanges;
-use super::table_sync::Copying;
 use super::template_copies::TemplateCopies;
 use super::trips::Trips;
 use super::turn::Turn;
@@ -304,8 +303,6 @@ pub struct Applied {
     pub timeout: MaintenanceDelayBudget,
     /// Local work that has been in the way of helpers.
     pub blockers: Blockers,
-    /// Asks the session that gives a copy of the database for its snapshot.
-    pub copy: Question,
 }
 
 /// Work beside the commit order. Its background processes write this, and those that start them.
@@ -319,8 +316,6 @@ pub struct Chores {
     pub rebuilt_database: AtomicU32,
     /// Comparisons of rows with other members.
     pub checks: Checks,
-    /// The database that this server takes from a group.
-    pub copying: Copying,
     /// Exported snapshots that all members have.
     pub exports: Exports,
     /// Copies of templates.

@@ -34,7 +34,6 @@ pub mod stamps;
 pub mod swap;
 mod sync;
 pub mod table_changes;
-pub mod table_sync;
 pub mod template_copies;
 pub mod trips;
 pub mod turn;

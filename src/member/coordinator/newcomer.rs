@@ -137,12 +137,12 @@ impl Newcomer {
     }
 }
 
-/// Whether a session starts or accepts replication.
+/// Whether a session starts replication.
 fn has_command() -> bool {
     shmem::server().command_pid.load(SeqCst) != 0
 }
 
-/// A server that names a provider waits for ACCEPT REPLICATION.
+/// `replication_provider` allows a copy to replace more, or forbids one. Neither asks for a join.
 fn is_meant_to_join(options: &Options) -> bool {
     matches!(&options.network, Network::Tcp { seeds, .. } if !seeds.is_empty())
         && [&options.secret, INVITATION]
@@ -240,6 +240,6 @@ fn become_witness(of_member: State, database: u32, list: &List) -> Attempt {
         ..of_member
     };
     no_data::set(true)
-        .and_then(|()| enter(&state, list, None))
+        .and_then(|()| enter(&state, list))
         .map_err(|e| e.message())
 }

@@ -146,7 +146,7 @@ struct Function {
 }
 
 /// All but `postgres_r_test_guard`, which only tests call.
-const FUNCTIONS: [Function; 22] = [
+const FUNCTIONS: [Function; 21] = [
     Function {
         name: "pg_stat_get_replication_versions",
         arguments: "",
@@ -281,12 +281,6 @@ const FUNCTIONS: [Function; 22] = [
         name: "pg_replication_copy_start",
         arguments: "",
         rest: "RETURNS TABLE (group_name text, group_id int8, features int4, gid int8, snapshot text, sequences text, invitation text) STRICT ROWS 1",
-        since: Release::V0_1,
-    },
-    Function {
-        name: "pg_replication_copy_rows",
-        arguments: "relation oid, after int8",
-        rest: "RETURNS bytea STRICT STABLE",
         since: Release::V0_1,
     },
 ];

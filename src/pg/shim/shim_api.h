@@ -334,22 +334,6 @@ extern int	pgr_shim_local_drop_statistics(Oid relation, AttrNumber column, Error
 extern int	pgr_shim_local_drop_extended_statistics(Oid statistics, ErrorData **edata);
 extern int	pgr_shim_local_unpin(Oid relation, ErrorData **edata);
 
-/* shim_copy.c */
-extern int	pgr_shim_bytea(const char *bytes, Size length, Datum *out, ErrorData **edata);
-extern int	pgr_shim_whole_tuple(HeapTuple tuple, Relation rel, HeapTuple *out, ErrorData **edata);
-extern int	pgr_shim_export_snapshot(const char **out, ErrorData **edata);
-extern Snapshot pgr_shim_active_snapshot(void);
-extern int	pgr_shim_catalog_rows(Relation catalog, HeapTuple **out, int *n, ErrorData **edata);
-extern int	pgr_shim_new_oid(Relation catalog, Oid *out, ErrorData **edata);
-extern int	pgr_shim_close_database(ErrorData **edata);
-extern int	pgr_shim_open_database(ErrorData **edata);
-extern void pgr_shim_release_database(void);
-extern int	pgr_shim_reindex(Oid relid, ErrorData **edata);
-extern int	pgr_shim_remote_connect(const char *conninfo, WalReceiverConn **out, ErrorData **edata);
-extern void pgr_shim_remote_disconnect(WalReceiverConn *remote);
-extern int	pgr_shim_remote_query(WalReceiverConn *remote, const char *sql, int ncolumns,
-								  bool as_bytes, PgrBytes **out, int *n, ErrorData **edata);
-
 /* shim_resync.c */
 extern void pgr_shim_on_quit(void (*handler) (int));
 extern bool pgr_shim_restarts_after_crash(void);
@@ -1062,6 +1046,7 @@ extern void pgr_shim_show_positions(struct LogicalDecodingContext *ctx);
 extern void pgr_shim_set_output(PgrOutput positions);
 
 /* shim_snapshots.c */
+extern Snapshot pgr_shim_active_snapshot(void);
 extern int	pgr_shim_take_snapshot(Snapshot *out, ErrorData **edata);
 extern int	pgr_shim_export_as(Snapshot snapshot, int isolation, bool is_read_only,
 							   const char **out, ErrorData **edata);

@@ -185,3 +185,10 @@ pgr_shim_pstrdup(const char *text, const char **out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = pstrdup(text));
 }
+
+/* Never raises. */
+Snapshot
+pgr_shim_active_snapshot(void)
+{
+	return GetActiveSnapshot();
+}

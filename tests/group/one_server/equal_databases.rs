@@ -2,11 +2,9 @@
 //! named.
 
 use super::{connect, crash, fails, number, run, stop_at, text, whole};
-use crate::accepting::other_server;
 use crate::pgr_command::pgr;
-use local_group::group::Beginning;
 use local_group::server::StopMode;
-use support::{TestGroup, await_state, group_with, one_database, options};
+use support::{TestGroup, await_state, group_with, one_database};
 
 const TABLE: &str = "CREATE EXTENSION injection_points; CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES;";
 const REPLICATED: &str =
@@ -199,44 +197,4 @@ fn one_statement_gives_an_old_group_the_defaults_while_it_is_written() {
     assert_eq!(number(&mut clients[1], "TABLE u"), 7);
     assert_eq!(text(&mut clients[1], "pg_try_advisory_lock(1)"), "false");
     assert_eq!(text(&mut clients[1], REPLICATED), "app shop");
-}
-
-#[test]
-fn a_server_accepts_the_database_of_a_new_group_unless_that_has_other_data() {
-    let mut options = options(2);
-    options.beginning = Beginning::FilledServer;
-    let mut group = group_with("equal-accept", options, TABLE);
-    let (server, accept) = (
-        other_server(&group),
-        "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app",
-    );
-    group.servers.push(server.clone());
-    for (create, drop) in [
-        ("CREATE DATABASE shop", "DROP DATABASE shop"),
-        ("CREATE TABLE t ()", "DROP TABLE t"),
-    ] {
-        run(&mut connect(&group, 1, "postgres"), create);
-        fails(&mut group.client(3), accept, "0A000");
-        run(&mut connect(&group, 2, "postgres"), drop);
-    }
-    let warnings = server
-        .notices_of("app", accept, accept)
-        .expect(accept)
-        .concat();
-    assert!(warnings.contains("only this database"), "{warnings}");
-    crash(&group, 2);
-    group.start(2);
-    assert_replicated(&group, "app");
-    run(&mut connect(&group, 1, "postgres"), "CREATE TABLE own ()");
-    run(&mut connect(&group, 2, "postgres"), "CREATE ROLE late");
-    group.execute(
-        3,
-        "INSERT INTO t DEFAULT VALUES; ALTER TABLE t OWNER TO late",
-    );
-    fails(
-        &mut group.client(1),
-        "ALTER SYSTEM UPDATE REPLICATION",
-        "0A000",
-    );
-    assert_eq!(group.assert_identical(), 2);
 }

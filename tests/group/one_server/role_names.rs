@@ -1,8 +1,6 @@
 //! A role keeps what is its own when another one gets its name.
 
-use super::{TABLE, Waiting, code, connect, fails, log_in, number, run, shop, text};
-use crate::accepting::other_server;
-use support::{group_with, one_database};
+use super::{TABLE, Waiting, connect, fails, log_in, number, run, shop, text};
 
 /// Statements that name the role `clerk`, and queries for the role that they have meant.
 const USES: [(&str, &str); 7] = [
@@ -161,25 +159,4 @@ fn the_next_role_of_a_name_has_no_rights_on_a_session() {
     assert_eq!(text(&mut new, SHOWN), ": <insufficient privilege>");
     fails(&mut new, END, "42501");
     assert_eq!(number(&mut old, "1"), 1);
-}
-
-#[test]
-fn a_role_with_another_oid_on_one_member_keeps_its_sessions() {
-    let init = "SELECT count(lo_unlink(lo_create(0))) FROM generate_series(1, 100); CREATE ROLE clerk LOGIN";
-    let mut group = group_with("role-accepted", one_database(2), init);
-    let server = other_server(&group);
-    group.servers.push(server);
-    group.execute(3, "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app");
-    group.execute(
-        3,
-        "ALTER ROLE clerk LOGIN; ALTER ROLE clerk SET replication_activity = 'group'",
-    );
-    let mut old = log_in(&group, 1, "dbname=app user=clerk application_name=old").expect("a role");
-    let mut same = log_in(&group, 3, "dbname=app user=clerk").expect("a role");
-    let oid = "'clerk'::regrole::oid";
-    assert_ne!(number(&mut old, oid), number(&mut same, oid));
-    run(&mut old, "SELECT 'private'");
-    assert_eq!(text(&mut same, SHOWN), "clerk: SELECT 'private'");
-    run(&mut same, END);
-    assert_ne!(code(&old.batch_execute("SELECT")), "00000");
 }

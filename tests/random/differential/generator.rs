@@ -3,8 +3,9 @@
 //! depend on what a group does.
 
 use super::script::{Script, Step, WRITES};
-use super::servers::{self, MEMBERS, Servers};
+use super::servers::{MEMBERS, Servers};
 use crate::HOME;
+use crate::away;
 use crate::members::past;
 use crate::members::session::Session;
 use crate::members::template::{self, Deck, Filler, SEPARATOR};
@@ -82,7 +83,7 @@ impl Generator {
         let rng = &mut self.filler.rng;
         let (mut member, is_past) = (rng.between(1, MEMBERS as u64) as usize, rng.per_mille(300));
         // The home has only a past.
-        while member == HOME && !is_past && servers::is_away() {
+        while member == HOME && !is_past && away::is_on() {
             member = rng.between(1, MEMBERS as u64) as usize;
         }
         let lines = if is_past {

@@ -11,7 +11,7 @@ mod shrink;
 mod unlogged;
 mod watchdog;
 
-use crate::away::Writes;
+use crate::away::{self, Writes};
 use crate::stored::Stored;
 use crate::{Tap, comment, number, scripts};
 use runner::Counts;
@@ -75,7 +75,7 @@ pub fn test(tap: &mut Tap) {
         succeeded += counts.succeeded;
         others += counts.failed + counts.refused.values().sum::<usize>();
     }
-    if servers::is_away() {
+    if away::is_on() {
         tap.away_with_loans("differential", writes);
     }
     assert!(succeeded >= others, "most statements fail or are refused");

@@ -2,9 +2,8 @@
 //! cheaper than new ones.
 
 use crate::members::session::Session;
-use crate::members::{accept, checks, past};
+use crate::members::{checks, past};
 use crate::{HOME, away};
-use local_group::group::Beginning;
 use local_group::server::StopMode;
 use local_group::{LocalGroup, Result, Server, UpOptions};
 use std::path::{Path, PathBuf};
@@ -20,16 +19,6 @@ pub const MEMBERS: usize = 3;
 const CONFIGURATION: &str = "shared_buffers = 16MB\nmax_connections = 16\nfsync = off\nautovacuum = off
     max_prepared_transactions = 2\nallow_in_place_tablespaces = on\nmin_wal_size = 2MB\nmax_parallel_workers_per_gather = 0
     replication_unlogged_tables = local\nreplication_helpers = 2\nreplication_imessage_buffers = 16MB\nlog_line_prefix = '%m [%p] <%i> '\n";
-
-/// Whether the group has one database and local locks, and member 3 came by ACCEPT.
-fn accepts() -> bool {
-    std::env::var_os("ACCEPTED").is_some()
-}
-
-/// Whether transactions run away from their locks. Local locks have no home.
-pub fn is_away() -> bool {
-    away::is_on() && !accepts()
-}
 
 fn options(members: usize) -> UpOptions {
     // All servers must run the same programs, even if a link to them moves meanwhile.
@@ -60,22 +49,8 @@ pub struct Servers(pub TestGroup);
 
 impl Servers {
     pub fn group() -> Servers {
-        let accepts = accepts();
-        let mut options = options(MEMBERS - usize::from(accepts));
-        if accepts {
-            options.beginning = Beginning::OneDatabase;
-            options.configuration +=
-                "replication_locks = local\nreplication_consistency = before\n";
-        }
-        let mut group = support::group_with("differential", options.clone(), &fixture());
-        if accepts {
-            must(accept::add_member(
-                &mut group,
-                &options.configuration,
-                &["r1", "r2", "kept_b"],
-            ));
-        }
-        if is_away() {
+        let group = support::group_with("differential", options(MEMBERS), &fixture());
+        if away::is_on() {
             group.keep_locks_on(HOME);
         }
         must(group.servers[1].configure("wal_level = logical\n"));
@@ -146,7 +121,7 @@ impl Servers {
     /// Waits after a start until all members are online, and the locks are back on their home.
     pub fn await_members(&self) {
         (1..=MEMBERS).for_each(|member| self.0.await_online(member));
-        if is_away() {
+        if away::is_on() {
             self.0.await_locks_on(HOME);
         }
     }

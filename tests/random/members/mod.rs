@@ -1,6 +1,5 @@
 //! Members with a past, and the checks that they must pass. `tests/core_regress` shares this.
 
-pub mod accept;
 pub mod checks;
 pub mod past;
 pub mod session;

@@ -1321,10 +1321,6 @@ pgr_sequence_replaced(Relation seqrel)
 extern void pgr_start_replication(const char *dbname, const char *group,
 								  const char *gcs, bool isTopLevel);
 
-/* ALTER DATABASE ... ACCEPT REPLICATION FROM GROUP group */
-extern void pgr_accept_replication(const char *dbname, const char *group,
-								   bool isTopLevel);
-
 /* ALTER DATABASE ... STOP REPLICATION */
 extern void pgr_stop_replication(const char *dbname, bool isTopLevel);
 
