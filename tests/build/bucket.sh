@@ -186,7 +186,7 @@ step "a restore that would end past its target is refused" logged misdated
 # The member begins a new stanza, which lacks the last commit of its backup.
 begin_stanza() {
 	local segment
-	segment=$(ask a 'SELECT pg_walfile_name(pg_switch_wal())') && at_last is_archived "$segment" &&
+	segment=$(ask a "SELECT pg_walfile_name(pg_switch_wal() - 1) FROM pg_create_restore_point('p')") && at_last is_archived "$segment" &&
 		rm "${data_of[a]}/pgr.stanza" && at_last test -e "${data_of[a]}/pgr.stanza" &&
 		read -r stanza _ <"${data_of[a]}/pgr.stanza" && says a "took a full backup in stanza $stanza"
 }

@@ -28,7 +28,7 @@ at_exit=(halt_all "${at_exit[@]}")
 fails() { ! run "$2" && grep -qE -- "$1" "$work/log"; } # expression, commands
 live() { run "psql -p 5651 -XAtq -v ON_ERROR_STOP=1 <<<\"$1\""; }
 archived() {
-	live 'SELECT pg_walfile_name(pg_switch_wal())' && segment=$(cat "$work/log") &&
+	live "SELECT pg_walfile_name(pg_switch_wal() - 1) FROM pg_create_restore_point('p')" && segment=$(cat "$work/log") &&
 		at_last live "SELECT 1 / (last_archived_wal >= '$segment')::int4 FROM pg_stat_archiver"
 }
 restores() { # source, rows
