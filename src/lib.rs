@@ -14,6 +14,7 @@ pub mod member;
 pub mod pg;
 #[expect(unsafe_code, reason = "variables of the server")]
 pub mod process;
+pub mod upgrade;
 #[expect(unsafe_code, reason = "what calls PostgreSQL")]
 pub mod utility;
 pub mod worker;

@@ -45,7 +45,7 @@ fn group(tables: &str) -> Group {
     std::fs::write(&init, tables).expect("write the tables");
     let mut options = UpOptions::new(root.join("build/pgsql/bin"));
     options.port = 6211;
-    options.configuration = format!("{CONFIGURATION}replication_locks = local\n");
+    options.configuration = format!("{CONFIGURATION}{}", support::OPTIMISTS);
     options.init = Some(init);
     let made = LocalGroup::up(&dir, &options, &mut |text| println!("  {text}"));
     // Whatever came up is cleaned up, also when the rest did not.

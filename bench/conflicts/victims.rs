@@ -182,7 +182,7 @@ impl Victim {
         std::thread::spawn(move || {
             for () in rounds {
                 let outcome = kind.hold(&mut client, id, &held);
-                // The session is usable. One that only ever loses would get a reservation.
+                // The session is usable. One that only ever loses would begin to wait.
                 let usable = client.batch_execute(&format!(
                     "ROLLBACK; UPDATE contended SET v = v + 1 WHERE id = {id} + 50"
                 ));

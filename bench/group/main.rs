@@ -12,7 +12,6 @@ mod cpu_quota;
 mod curves;
 mod engines;
 mod instructions;
-mod locks;
 mod measure;
 mod pauses;
 mod report;
@@ -47,7 +46,7 @@ fn main() {
         scripts: list("BENCH_SCRIPTS", "simple,reads,tpcb"),
         out: settings::results(),
     };
-    let parts: Vec<String> = list("BENCH_PARTS", "throughput,locks,migrations,instructions");
+    let parts: Vec<String> = list("BENCH_PARTS", "throughput,migrations,instructions");
     if parts.iter().any(|part| part == "engines") {
         // Their daemons listen at all addresses.
         local_group::network::enter_own().unwrap_or_else(|e| panic!("{e}"));
@@ -89,11 +88,6 @@ fn compare(settings: &Settings, members: usize, parts: &[String], name: &str) {
                 }
             }
         }
-    }
-    if measures("locks") {
-        let table = locks::measure(&setups, settings.rounds, settings.seconds);
-        print!("{table}");
-        std::fs::write(settings.out.join("locks.txt"), table).expect("write the table");
     }
     let pauses = if measures("migrations") {
         pauses::measure(&mut setups)

@@ -123,12 +123,7 @@ fn index_times_out(first: &Server, other: &Server) {
 fn against_wraparound(first: &Server, other: &Server) {
     sql(first, "CREATE TABLE aged WITH (fillfactor = 10, autovacuum_enabled = off, autovacuum_freeze_max_age = 100000,
             autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1) AS SELECT generate_series(1, 30000) i");
-    sql(
-        first,
-        "DO $$BEGIN FOR i IN 1..101000 LOOP
-            IF current_setting('replication_group_xids', true) IS NOT NULL THEN SET LOCAL replication_group_xids = off; END IF;
-            PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END$$",
-    );
+    sql(first, &support::burn_xids(101_000));
     set(first, "autovacuum_naptime", "1s");
     await_any(
         first,

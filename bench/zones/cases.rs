@@ -3,11 +3,13 @@
 use crate::hosts::{Data, baseline_programs};
 use crate::load::Load;
 
-/// `replication_locks`.
+/// What the sessions of a group wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Locks {
-    Local,
-    Group,
+pub enum Sessions {
+    /// The defaults.
+    Waiting,
+    /// They lock rows at COMMIT, have `eventual` reads, and take ranges of sequences.
+    Optimistic,
 }
 
 /// Where the clients of a group are.
@@ -30,9 +32,11 @@ pub enum Zones {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Contender {
     Primary(Zones),
-    Group(Locks, Writers),
+    Group(Sessions, Writers),
     /// The group of another build, with its defaults and clients on all members.
     Baseline,
+    /// The same for a build of release 0.6.0, with its local locks.
+    LocalLocks,
 }
 
 impl Contender {
@@ -41,8 +45,12 @@ impl Contender {
             Contender::Primary(Zones::Own) => "primary, clients beside it".into(),
             Contender::Primary(Zones::All) => "primary, clients in all zones".into(),
             Contender::Baseline => "baseline, on all".into(),
-            Contender::Group(locks, writers) => {
-                format!("{locks:?} locks, on {writers:?}").to_lowercase()
+            Contender::LocalLocks => "baseline with local locks, on all".into(),
+            Contender::Group(Sessions::Waiting, writers) => {
+                format!("group, on {writers:?}").to_lowercase()
+            }
+            Contender::Group(Sessions::Optimistic, writers) => {
+                format!("optimistic, on {writers:?}").to_lowercase()
             }
         }
     }
@@ -83,7 +91,7 @@ impl Case {
     pub fn has_quotas(&self) -> bool {
         matches!(
             self.set,
-            "zones" | "regions" | "baseline" | "one member" | "local"
+            "zones" | "regions" | "baseline" | "one member" | "optimistic" | "local locks"
         )
     }
 
@@ -91,6 +99,7 @@ impl Case {
     pub fn rounds(&self) -> (usize, u32) {
         match self.set {
             "zones" | "regions" => (5, 10),
+            "local locks" => (5, 5),
             // The difference is smaller than what one run of autovacuum costs.
             "baseline" => (7, 3),
             _ => (3, 3),
@@ -108,8 +117,11 @@ pub fn all() -> Vec<Case> {
         clients,
         contenders: [&[Primary(Zones::Own)], others].concat(),
     };
-    let [leader, follower, all] = [Leader, Follower, All].map(|w| Group(Locks::Group, w));
-    let (spread, local) = ([Primary(Zones::All), all], [all, Group(Locks::Local, All)]);
+    let [leader, follower, all] = [Leader, Follower, All].map(|w| Group(Sessions::Waiting, w));
+    let (spread, optimistic) = (
+        [Primary(Zones::All), all],
+        [all, Group(Sessions::Optimistic, All)],
+    );
     let mut cases = Vec::new();
     for (set, round_trip_ms) in [("zones", 2), ("regions", 20)] {
         cases.extend(Load::EVERYDAY.map(|load| case(set, round_trip_ms, load, 24, &spread)));
@@ -122,6 +134,10 @@ pub fn all() -> Vec<Case> {
             contenders: vec![Contender::Baseline, all],
             ..case("baseline", round_trip_ms, load, 24, &[])
         }));
+        cases.push(Case {
+            contenders: vec![Contender::LocalLocks, optimistic[1], all],
+            ..case("local locks", round_trip_ms, Load::Simple, 24, &[])
+        });
     }
     cases.extend([
         case("one member", 2, Load::Simple, 24, &[leader]),
@@ -129,9 +145,9 @@ pub fn all() -> Vec<Case> {
         case("one member", 0, Load::Simple, 12, &[leader, all]),
         case("lone", 20, Load::Simple, 1, &[leader, follower]),
         case("lone", 20, Load::Schema, 1, &[leader, follower]),
-        case("local", 2, Load::Simple, 24, &local),
-        case("local", 20, Load::Simple, 24, &local),
-        case("local", 20, Load::Tpcb, 24, &local),
+        case("optimistic", 2, Load::Simple, 24, &optimistic),
+        case("optimistic", 20, Load::Simple, 24, &optimistic),
+        case("optimistic", 20, Load::Tpcb, 24, &optimistic),
         case("sessions", 0, Load::Simple, 48, &[leader, all]),
         case("sessions", 0, Load::Simple, 1000, &[leader, all]),
         case("cold", 2, Load::Simple, 24, &[leader, all]),

@@ -1,6 +1,6 @@
 //! One run of one contender.
 
-use crate::cases::{Case, Contender, Locks, Writers, Zones};
+use crate::cases::{Case, Contender, Sessions, Writers, Zones};
 use crate::comparison::sorted;
 use crate::hosts::{Data, Hosts, catch_up, set, sql};
 use crate::load::{self, Clients, Load};
@@ -92,23 +92,32 @@ fn prepare<'h>(
             (&hosts.stock, clients)
         }
         Contender::Baseline => (&hosts.baseline, spread(&hosts.baseline, load, clients)),
-        Contender::Group(locks, writers) => {
-            let mode = if locks == Locks::Local {
-                "local"
-            } else {
-                "group"
-            };
+        Contender::LocalLocks => {
             sql(
-                &hosts.members[0],
-                &format!("ALTER DATABASE app SET replication_locks = '{mode}'"),
+                &hosts.baseline[0],
+                "ALTER DATABASE app SET replication_locks = local",
             );
+            (&hosts.baseline, spread(&hosts.baseline, load, clients))
+        }
+        Contender::Group(sessions, writers) => {
+            for line in support::OPTIMISTS.lines() {
+                let (name, _) = line.split_once(' ').expect("a setting");
+                let change = match sessions {
+                    Sessions::Waiting => format!("RESET {name}"),
+                    Sessions::Optimistic => format!("SET {line}"),
+                };
+                sql(&hosts.members[0], &format!("ALTER DATABASE app {change}"));
+            }
+            let range = if sessions == Sessions::Waiting { 0 } else { 32 };
+            let set = format!("ALTER SYSTEM SET replication_sequence_range = {range} FOR GROUP");
+            sql(&hosts.members[0], &set);
             let one = |place: usize| std::slice::from_ref(&hosts.members[place % 3]);
             let servers = match writers {
                 Writers::Leader => one(hosts.leader()),
                 Writers::Follower => one(hosts.leader() + 1),
                 Writers::All => &hosts.members,
             };
-            if locks == Locks::Group && writers != Writers::All {
+            if writers != Writers::All {
                 load::run(
                     &spread(servers, load, clients.min(24)),
                     MOVE_SECONDS,

@@ -62,7 +62,7 @@ pub fn plot(all: &[Measured]) -> String {
         .expect("a string");
         for (who, runs) in &rows {
             let (label, colour) = match who {
-                Contender::Baseline => continue,
+                Contender::Baseline | Contender::LocalLocks => continue,
                 Contender::Primary(Zones::Own) => ("primary, clients beside it", "#999999"),
                 Contender::Primary(Zones::All) => ("primary, clients in all zones", "#cccccc"),
                 Contender::Group(..) => ("group, clients in all zones", "#1f77b4"),

@@ -78,10 +78,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     if !blockers.running.iter().all(is_passable) {
         blockers.running.retain(|who| !is_passable(who));
     }
-    if shmem::lock_state().mode().waits_at_origin()
-        && !blockers.prepared
-        && kind != sys::LOCKTAG_ADVISORY
-    {
+    if !blockers.prepared && kind != sys::LOCKTAG_ADVISORY {
         let staying = blockers
             .running
             .iter()

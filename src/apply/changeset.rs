@@ -1,7 +1,5 @@
 //! Applies the entries of a changeset.
 
-pub(super) mod index_oids;
-
 use super::applier::Applier;
 use super::current::set_relation;
 use super::mailbox::Request;
@@ -19,6 +17,7 @@ use crate::pg::heap::{Context, PerRow};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::{notify, shmem, transaction};
 use crate::process::singleton;
+use crate::upgrade::index_oids;
 use crate::worker::roles;
 use pgr_core::bounds;
 use pgr_core::certifier::pins;
@@ -249,7 +248,9 @@ impl<'c> EntryApplier<'c> {
             Entry::Message { prefix, content } if prefix == INDEX_OIDS => {
                 // No index may be open that gets another OID.
                 applier.tables.replace_files()?;
-                beside_rows(memory, 0, relation, || index_oids::adopt(content))?;
+                beside_rows(memory, 0, relation, || {
+                    index_oids::adopt(content, set_relation)
+                })?;
                 applier.catch_up()
             }
             Entry::Message { prefix, content } if prefix == CHECKS => {

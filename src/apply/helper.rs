@@ -2,16 +2,16 @@
 //! turn.
 
 use super::applier::Applier;
-use super::changeset::{self, index_oids};
+use super::changeset;
 use super::mailbox::{Request, applied, fetch, log_pool, next, send};
 use super::orphans::Sweeper;
 use super::set_aside::{self, Failed};
 use super::tables::Tables;
 use super::visible::{self, is_committed, wait_for};
 use super::{current, failover, rebuild, shortcuts, two_phase};
-use crate::member::helpers::system_views;
 use crate::member::prepared;
 use crate::member::resync::inherited;
+use crate::member::system_views;
 use crate::pg::guard::{self, PgError, Result, internal};
 use crate::pg::heap::Context;
 use crate::pg::replorigin::OriginSession;
@@ -19,6 +19,7 @@ use crate::pg::{self, backend, crash_mark, elog, guc, latch, notify, shmem, sys,
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::wait::{self, Topic, Wait};
 use crate::process::{commit_order, databases, disks, launchers, lost_xids};
+use crate::upgrade::{completion, index_oids};
 use crate::worker::{abort_request, fresh};
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::datadir::crashes::{CRASHES_MAX, Crashes};
@@ -69,7 +70,7 @@ fn enter(number: u32, database: u32) -> Result<bool> {
         }
         inherited::remove()?;
         rebuild::go_on_after_start(prepared::take_copied()?)?;
-        system_views::look()?;
+        completion::look()?;
     }
     Ok(true)
 }

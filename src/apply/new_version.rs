@@ -4,9 +4,8 @@ use super::tables::Table;
 use crate::pg::guard::Result;
 use crate::pg::relation::Tuple;
 use crate::pg::tuple::{self, Row, TupleBuffer, check};
-use crate::pg::{heap, shmem, sys, transaction};
+use crate::pg::{heap, sys, transaction};
 use pgr_core::changeset::entry::Update;
-use pgr_core::mode::Release;
 use pgr_core::row::layout::{self, Attr, Attrs, Span};
 use pgr_core::row::tuple::Bitmap;
 
@@ -65,9 +64,7 @@ impl Columns {
             self.nulls[i] = value.is_none();
             self.values[i] = value.map_or(0, |bytes| tuple::datum(*attr, bytes));
         }
-        if let Some(column) = table.own_xid
-            && shmem::group().all_run(Release::V0_3)
-        {
+        if let Some(column) = table.own_xid {
             self.values[column] = transaction::xid()? as sys::Datum;
         }
         let (values, nulls) = (&mut self.values, &mut self.nulls);

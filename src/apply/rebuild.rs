@@ -4,12 +4,9 @@
 //! that fails is set aside on this member: no plan uses it, and it gets no entries until it is
 //! rebuilt. So is a new index of a large table.
 //!
-//! With the old defaults it also builds the index of a CREATE INDEX CONCURRENTLY, and tells the
-//! others when it has that, or why not. With the new ones a maintenance worker does so, and this
-//! process does the maintenance that was postponed.
+//! The process also does the maintenance that was postponed.
 
 use super::{current, maintenance_worker, postponed};
-use crate::capture::schema;
 use crate::member::{index_builder, prepared};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::{self, Unfinished};
@@ -18,11 +15,9 @@ use crate::process::wait::{Topic, Wait};
 use crate::process::{databases, membership};
 use pgr_core::ids::Gid;
 use pgr_core::locks::job::Work;
-use pgr_core::shmem::answers::Subject;
 use pgr_core::shmem::databases::Chore;
 use pgr_core::shmem::part::ProcessKind;
 use std::collections::HashMap;
-use std::ffi::CString;
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -51,28 +46,16 @@ pub(super) fn set_aside(index: u32, gid: Gid, why: &str) -> Result<bool> {
     Ok(true)
 }
 
-/// Starts the process if there are indexes to build, or questions about them to answer.
+/// Starts the process if there are indexes to build.
 pub(super) fn go_on() -> Result<()> {
     let mut next = rebuild::next_unfinished(0)?;
     while let Some((index, state)) = next {
-        if is_own_work(state) || asked(index).is_some() {
+        if state == Unfinished::Aside {
             return index_builder::begin(membership::database());
         }
         next = rebuild::next_unfinished(index)?;
     }
     Ok(())
-}
-
-/// Whether the process builds such an index without being asked.
-fn is_own_work(state: Unfinished) -> bool {
-    state == Unfinished::Aside
-        || state == Unfinished::New && !shmem::lock_state().mode().maintains_all_members()
-}
-
-/// Whether an index has all entries. A maintenance worker that has failed may have left it half
-/// built.
-fn is_complete(state: Unfinished) -> bool {
-    state == Unfinished::Built && !shmem::lock_state().mode().may_have_partial_indexes()
 }
 
 fn go_on_with_postponed() -> Result<()> {
@@ -82,15 +65,8 @@ fn go_on_with_postponed() -> Result<()> {
     }
 }
 
-/// The GID at which another member has asked for an index, if this one has not answered.
-fn asked(index: u32) -> Option<Gid> {
-    shmem::shared()
-        .answers()
-        .asked(Subject::IndexWanted(membership::number(), index))
-}
-
-/// Resumes the work on unfinished indexes at server start. A crash can have come between a build
-/// and the answer about it. The provider of a copy can have been in the middle of a build.
+/// Resumes the work on unfinished indexes at server start. The provider of a copy can have been in
+/// the middle of a build.
 pub(super) fn go_on_after_start(is_copy: bool) -> Result<()> {
     if is_copy {
         rebuild::build_again()?;
@@ -175,7 +151,6 @@ pub fn main() -> Result<()> {
     }
     // An error that ends the process lies in this memory when it is reported.
     let memory = ManuallyDrop::new(heap::Context::scratch(c"pgr rebuild")?);
-    answer_again(&memory)?;
     let mut failures = Failures::default();
     loop {
         guc::reload_if_asked()?;
@@ -218,22 +193,11 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
     let mut try_again = |after: Duration| wait = Some(wait.unwrap_or(after).min(after));
     while let Some((index, state)) = memory.within(|| rebuild::next_unfinished(last))? {
         last = index;
-        // The answer is about the rows that this member has now.
-        let (since, asked) = (shmem::order().shown(), asked(index));
-        if !is_own_work(state) && asked.is_none() {
-            continue;
-        }
-        // The helper that applies the question goes on when it has committed.
-        if asked.is_some_and(|gid| gid > since) {
-            try_again(BUSY_PAUSE);
-            continue;
-        }
-        if is_complete(state) {
-            answer(memory, index, since, None)?;
+        if state != Unfinished::Aside {
             continue;
         }
         let early = failures.wait(index);
-        if asked.is_none() && !early.is_zero() {
+        if !early.is_zero() {
             try_again(early);
             continue;
         }
@@ -254,9 +218,6 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
             {
                 memory.within(transaction::abort)?;
             }
-        }
-        if state != Unfinished::Aside {
-            answer(memory, index, since, built.err().as_ref())?;
         }
     }
     for work in postponed::list()? {
@@ -281,50 +242,5 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
 
 /// Whether the process was cancelled, as it is by all who need its table.
 fn gives_way(error: &PgError) -> bool {
-    error.sqlstate() == "57014" && shmem::lock_state().mode().maintains_all_members()
-}
-
-/// Tells all members which new indexes this one has. An earlier process can have ended before it
-/// did.
-fn answer_again(memory: &heap::Context) -> Result<()> {
-    let mut last = 0;
-    while let Some((index, state)) = memory.within(|| rebuild::next_unfinished(last))? {
-        last = index;
-        if is_complete(state) {
-            answer(memory, index, shmem::order().shown(), None)?;
-        }
-    }
-    Ok(())
-}
-
-/// Tells all members whether this one has a new index. It had committed everything up to `since`
-/// before it began.
-fn answer(memory: &heap::Context, index: u32, since: Gid, error: Option<&PgError>) -> Result<()> {
-    let message = error.map(|e| CString::new(e.message()).unwrap_or_default());
-    let error =
-        (error.zip(message.as_deref())).map(|(e, m)| (guard::pack_sqlstate(&e.sqlstate()), m));
-    let member = shmem::group().me().0;
-    loop {
-        let told = memory.within(|| {
-            transaction::begin()?;
-            schema::index_answer(index, member, since, error)?;
-            transaction::commit()
-        });
-        let Err(error) = told else {
-            shmem::shared()
-                .answers()
-                .told(Subject::IndexWanted(membership::number(), index), since);
-            return Ok(());
-        };
-        // The end of the transaction frees the error.
-        elog::log(
-            sys::DEBUG1,
-            &format!("the answer about index {index} will be sent again: {error}"),
-        );
-        memory.within(transaction::abort)?;
-        if has_stopped() {
-            return Ok(());
-        }
-        Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN).rest(BUSY_PAUSE)?;
-    }
+    error.sqlstate() == "57014"
 }

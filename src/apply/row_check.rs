@@ -25,7 +25,8 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
     let checks = &shmem::chores().checks;
     match content {
         Content::Begin => row_check::begin_here(),
-        Content::Ask { relation } => ask(relation.0, gid, true)?,
+        // Only stored logs have this, and nobody waits for the answer.
+        Content::Ask { .. } => {}
         Content::AskPiece(piece) => {
             let relation = piece.relation;
             ask(relation, gid, row_check::note_progress(gid, Some(piece)))?;

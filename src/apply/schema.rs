@@ -23,7 +23,7 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
 use crate::pg::tuple::{check, has_varwidth};
 use crate::pg::{heap, library, local, names, rebuild, replorigin, roles, shmem, sys};
-use crate::process::{launchers, membership};
+use crate::process::launchers;
 use crate::worker::inquiry;
 use pgr_core::bounds;
 use pgr_core::changeset::entry::Update;
@@ -335,16 +335,11 @@ impl Applier<'_> {
             } => with_open(table.0, sys::ShareLock, |table| {
                 with_open(index.0, sys::AccessExclusiveLock, |handle| {
                     let is_unbuilt = set_aside::is_unbuilt(index.0);
-                    // Nothing would keep writers of an unlogged table from adding duplicates
-                    // meanwhile. Writers of other tables would fail, unless they wait for the
-                    // origin's lock.
+                    // Nothing would keep writers from adding duplicates meanwhile.
                     let form = relation::index_form(handle);
-                    let may_wait = relation::form(table).relpersistence as u8 == b'p'
-                        && !shmem::lock_state().is_on()
-                        || !form.indisunique && !form.indisexclusion;
+                    let may_wait = !form.indisunique && !form.indisexclusion;
                     // Only the origin waits for a transaction that is applied ahead of its turn.
-                    let holds_up =
-                        current::is_placed() || !shmem::lock_state().mode().applies_large_ahead();
+                    let holds_up = current::is_placed();
                     if is_unbuilt
                         || !again
                             && may_wait
@@ -430,15 +425,8 @@ impl Applier<'_> {
                 inquiry::record(inquiry::subject(task, since), &answer);
                 Ok(())
             }
-            SchemaStep::IndexWanted { index } => {
-                let asked = current::get().ok_or_else(|| internal("a question has no GID"))?;
-                inquiry::record(
-                    Subject::IndexWanted(membership::number(), index.0),
-                    &Answer::new(asked.origin, asked.gid, [0; 2]),
-                );
-                set_aside::leave_work();
-                Ok(())
-            }
+            // Nobody waits for the answer any more.
+            SchemaStep::IndexWanted { .. } => Ok(()),
             SchemaStep::Replorigin { name, exists: true } => replorigin::create(name),
             SchemaStep::Replorigin {
                 name,

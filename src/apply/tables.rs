@@ -95,7 +95,7 @@ pub struct Tree {
 pub struct Computations {
     /// Layout of the computed values.
     pub shape: Shape,
-    /// Computes values for rows that came without them, from a member of an older release.
+    /// Computes values for rows that came without them, as stored logs may have some.
     pub computer: Computer,
     /// Computed values of the rows in the table's slots.
     pub rows: Vec<RowValues>,
@@ -577,7 +577,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         table.is_unique |= form.indisunique && form.indimmediate;
         // The members that have not built it yet let duplicates in. Its origin builds it last, and
         // finds them.
-        let is_enforced = form.indisvalid || !shmem::lock_state().mode().maintains_all_members();
+        let is_enforced = form.indisvalid;
         let is_btree = relation::form(index).relam == sys::BTREE_AM_OID;
         let checks = form.indisunique || form.indisexclusion;
         let is_sorted = is_btree && !checks && index::has_prefixes(index)?;

@@ -11,7 +11,7 @@ use super::{
 use crate::pg::catalog::Row;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{extensions, replorigin, shmem, sys};
+use crate::pg::{extensions, replorigin, sys};
 
 /// The change of a row.
 #[derive(Clone, Copy)]
@@ -44,11 +44,7 @@ pub(super) fn is_sent(
     let is_announced = scope == Scope::Schema || subscription::is_captured(catalog);
     let is_deleted = matches!(change, Change::Delete(_));
     let (Change::Insert(tuple) | Change::Update(_, tuple) | Change::Delete(tuple)) = change;
-    // With earlier defaults, an origin that a function creates or drops is this server's own.
-    if catalog == replorigin::CATALOG
-        && !is_announced
-        && shmem::lock_state().mode().replicates_origins()
-    {
+    if catalog == replorigin::CATALOG && !is_announced {
         return schema::enter().map(|()| true);
     }
     if catalog == replorigin::CATALOG
@@ -56,7 +52,7 @@ pub(super) fn is_sent(
     {
         return Ok(is_announced);
     }
-    // Members of earlier releases drop their statistics only if they are told to.
+    // Other members drop their statistics together with the object.
     if is_statistics(catalog) && !(is_deleted && is_announced) {
         return Ok(false);
     }

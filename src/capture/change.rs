@@ -14,13 +14,12 @@ use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::tuple::{self, Row};
-use crate::pg::{backend, heap, shmem, sys, xact_log};
+use crate::pg::{backend, heap, sys, xact_log};
 use crate::process::left;
 use pgr_core::changeset::LockMode;
 use pgr_core::changeset::entry::{IndexEntries, Update};
 use pgr_core::ids::Oid;
 use pgr_core::locks::key::Mode;
-use pgr_core::mode::Release;
 use pgr_core::row::layout::{self, Span, Writer};
 use pgr_core::row::tuple::{Bitmap, TupleBytes};
 use pgr_core::writeset::key::{
@@ -129,10 +128,8 @@ fn order(relation: &Relation) -> Result<()> {
 /// The `xmin` that is sent with a change of a row without an identity, so that all members change
 /// the same one of several equal rows.
 fn xmin_to_send(relation: &Relation, old: Tuple) -> Result<Option<u32>> {
-    let is_needed = relation.is_keyless()
-        && relation.kind == Kind::Replicated
-        && xact_log::exists()
-        && shmem::group().all_run(Release::V0_5);
+    let is_needed =
+        relation.is_keyless() && relation.kind == Kind::Replicated && xact_log::exists();
     is_needed.then(|| xact_log::sent_xmin(old)).transpose()
 }
 
@@ -245,7 +242,7 @@ fn insert_row(
     } else {
         row.bytes()
     };
-    let indexes = computed.as_ref().and_then(|c| indexes(c, &mut s.indexes));
+    let indexes = computed.as_ref().map(|c| indexes(c, &mut s.indexes));
     transaction::entries(relation, |b| match &indexes {
         Some(indexes) => b.insert_indexed(&bytes, indexes),
         None => b.insert(&bytes),
@@ -253,19 +250,15 @@ fn insert_row(
     computed.map_or(Ok(()), Evaluated::free)
 }
 
-/// The computed index entries as the changeset carries them. `None` while some member of the group
-/// can't read them; the members then compute the entries themselves.
-fn indexes<'w>(computed: &Evaluated<'_>, row: &'w mut Writer) -> Option<IndexEntries<'w>> {
-    if !shmem::group().all_run(Release::V0_2) {
-        return None;
-    }
+/// The computed index entries as the changeset carries them.
+fn indexes<'w>(computed: &Evaluated<'_>, row: &'w mut Writer) -> IndexEntries<'w> {
     let digest = computed.write(row);
     let values = TupleBytes {
         natts: row.natts() as u16,
         bitmap: row.bitmap(),
         data: row.data(),
     };
-    Some(IndexEntries { digest, values })
+    IndexEntries { digest, values }
 }
 
 /// Captures an updated row. For `new` and `original`, see [`insert`]. `key_intact` says that no
@@ -316,8 +309,7 @@ fn update_row(
     if relation.oid == sys::SharedDependRelationId {
         schema::replaces(rel, old)?;
     }
-    let is_exclusive =
-        key_intact && tuple::is_locked_exclusively(old) && shmem::group().all_run(Release::V0_5);
+    let is_exclusive = key_intact && tuple::is_locked_exclusively(old);
     let xmin = xmin_to_send(relation, old)?;
     let (old, old_row) = whole(rel, relation, old, &mut s.old)?;
     let (new, new_row) = whole(rel, relation, new, &mut s.new)?;
@@ -415,7 +407,7 @@ fn update_row(
         identity,
         changed: Bitmap(&s.changed_bits),
         new: values,
-        indexes: is.as_ref().and_then(|c| indexes(c, &mut s.indexes)),
+        indexes: is.as_ref().map(|c| indexes(c, &mut s.indexes)),
         is_exclusive,
     };
     transaction::entries(relation, |b| {
@@ -521,7 +513,7 @@ pub fn lock(rel: Handle, tuple: Tuple, mode: LockMode) -> Result<()> {
     if relation.kind != Kind::Replicated || backend::is_helper() {
         return Ok(());
     }
-    left::check_data_locks()?;
+    left::check_locks()?;
     transaction::enter()?;
     if !transaction::keeps(relation.row_intent.get()) {
         table_lock::locks_rows(relation.oid)?;
@@ -654,7 +646,6 @@ pub fn takes_index_wait() -> bool {
 fn set_aside(name: &str, Aside { index, is_new }: &Aside) -> PgError {
     if *is_new {
         AWAITS_INDEX.set(true);
-        backend::set_reserves(true);
         return PgError::new("40001", "could not serialize access due to a new index")
             .detail(format!(
                 "Unique index \"{index}\" of table \"{name}\" is being built on this member."

@@ -8,16 +8,13 @@ use super::state::{self, Said};
 use super::transaction;
 use crate::pg::guard::Result;
 use crate::pg::relation::Tuple;
-use crate::pg::{shmem, tuple};
+use crate::pg::tuple;
 use pgr_core::codec::Codec;
-use pgr_core::mode::Release;
 
 /// Called before the entry of an inserted row is appended.
 pub(super) fn before_row(stored: Tuple) -> Result<()> {
     let xmin = tuple::frozen_xmin(stored);
-    if state::with(|t| t.frozen).unwrap_or(Said::Known(None)) == Said::Known(xmin)
-        || !shmem::group().all_run(Release::V0_5)
-    {
+    if state::with(|t| t.frozen).unwrap_or(Said::Known(None)) == Said::Known(xmin) {
         return Ok(());
     }
     transaction::add_message(FROZEN, &xmin.encoded())?;

@@ -24,11 +24,10 @@ use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::Object;
 use crate::pg::transaction::current_command;
-use crate::pg::{backend, shmem, sys};
+use crate::pg::{backend, sys};
 use crate::process::{channel, left};
 use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::ids::Oid;
-use pgr_core::mode::Release;
 
 /// Notes that the command changes an object which only this member has. What it invalidates for
 /// that, such as the parent of a temporary table, is no news to others.
@@ -51,7 +50,6 @@ fn is_sent() -> bool {
                 && !channel::in_maintenance()
                 && !left::has(backend::database())
                 && state::with(|t| t.local_command) != Some(current_command())
-                && shmem::group().all_run(Release::V0_2)
         }
     }
 }
@@ -77,20 +75,12 @@ pub fn relation(oid: u32, persistence: u8) -> Result<()> {
 /// Captures that what logical decoding has cached about a relation is void.
 pub fn decoding(oid: u32) -> Result<()> {
     let relation = Oid(oid);
-    send(match shmem::group().all_run(Release::V0_4) {
-        true => SchemaStep::InvalidateDecoding { relation },
-        // pgoutput listens to both.
-        false => SchemaStep::Invalidate { relation },
-    })
+    send(SchemaStep::InvalidateDecoding { relation })
 }
 
 /// Captures that all cached rows of a catalog are void.
 pub fn catalog(oid: u32) -> Result<()> {
-    send(match shmem::group().all_run(Release::V0_4) {
-        true => SchemaStep::InvalidateCatalog { catalog: Oid(oid) },
-        // This at least ends all cached plans.
-        false => SchemaStep::Invalidate { relation: Oid(0) },
-    })
+    send(SchemaStep::InvalidateCatalog { catalog: Oid(oid) })
 }
 
 /// Captures that a row is void, although it has not changed. Its hashes may be others on another

@@ -2,10 +2,9 @@
 //! logical decoding there.
 
 use super::{transaction, trigger};
+use crate::pg::backend;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, shmem};
 use pgr_core::certifier::pins;
-use pgr_core::mode::Release;
 use pgr_core::xact_log;
 use std::ffi::CStr;
 
@@ -75,10 +74,6 @@ pub fn message(prefix: &CStr, content: &[u8]) -> Result<()> {
             prefix.to_string_lossy()
         );
         return Err(PgError::new("42939", message));
-    }
-    // If some member can't read this entry yet, only this member has the message.
-    if !shmem::group().all_run(Release::V0_2) {
-        return Ok(());
     }
     transaction::enter()?;
     transaction::append(|builder| builder.message(prefix, content))

@@ -1,6 +1,6 @@
 //! Refuses to create what START REPLICATION refuses.
 //!
-//! Only the rows that a transaction writes are examined. So what an earlier release has let in does
+//! Only the rows that a transaction writes are examined. So what the database has had before does
 //! not block other changes, and can be dropped.
 
 use crate::pg::catalog::{self, Row};

@@ -191,7 +191,7 @@ fn tag_of_gid(gid: Gid) -> sys::LOCKTAG {
 }
 
 /// Whether the transaction that was prepared at this visible GID is still open here. False for one
-/// that an earlier release has prepared.
+/// that has no mark of its GID.
 pub fn is_open(gid: Gid) -> Result<bool> {
     Ok(victim::blockers(&tag_of_gid(gid), SHARE)?.prepared)
 }

@@ -3,10 +3,9 @@
 use super::evaluate::{Evaluated, Evaluator};
 use super::relation::{EntrySource, Relation, Unique};
 use crate::pg::guard::{Result, internal};
+use crate::pg::heap;
 use crate::pg::relation::Tuple;
-use crate::pg::{heap, shmem};
 use pgr_core::changeset::LockMode;
-use pgr_core::mode::Release;
 use pgr_core::row::layout::Span;
 use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
 use smallvec::SmallVec;
@@ -95,8 +94,7 @@ pub(super) fn lock_keys(
     mut visit: impl FnMut(u64, KeyOf) -> Result<()>,
 ) -> Result<()> {
     // A foreign key may refer to a unique index without a hash function, which has no keys.
-    let needs_no_more =
-        mode == LockMode::KeyShare && !relation.exclusive && shmem::group().all_run(Release::V0_3);
+    let needs_no_more = mode == LockMode::KeyShare && !relation.exclusive;
     if relation.is_keyless() && (mode == LockMode::Update || needs_no_more) {
         let values = unique_values(relation, row)?;
         values

@@ -14,12 +14,11 @@ use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::Result;
 use crate::pg::names::Name;
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::{heap, sequence, shmem, sys};
+use crate::pg::{heap, sequence, sys};
 use crate::process::membership;
 use pgr_core::changeset::LockMode;
 use pgr_core::locks::ahead::SerialKey;
 use pgr_core::locks::key::{Lock, Mode, Space};
-use pgr_core::mode::Release;
 use pgr_core::writeset::database::is_of_server;
 use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
 use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_NEW, KEY_RELATION, KEY_UNIQUE};
@@ -100,9 +99,7 @@ pub(super) fn key(
     mut usage: KeyUse,
     mode: Mode,
 ) -> Result<()> {
-    if (mode, relation.kind) == (Mode::Insert, Kind::Replicated)
-        && usage.flags != DEFERRABLE.flags
-        && shmem::group().all_run(Release::V0_5)
+    if (mode, relation.kind) == (Mode::Insert, Kind::Replicated) && usage.flags != DEFERRABLE.flags
     {
         usage.flags |= KEY_NEW;
     }

@@ -19,7 +19,6 @@ use pgr_core::bounds;
 use pgr_core::changeset::LockMode;
 use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid, Oid};
-use pgr_core::mode::Release;
 use pgr_core::session::savepoints::KeyStamp;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::KEY_LOCK_ONLY;
@@ -147,9 +146,7 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
                 },
             )
         };
-        if [SHARE_UPDATE_EXCLUSIVE, EXCLUSIVE].contains(&mode)
-            && shmem::lock_state().mode().waits_at_origin()
-        {
+        if [SHARE_UPDATE_EXCLUSIVE, EXCLUSIVE].contains(&mode) {
             // These conflict with each other, but neither with those who refer to the object, nor
             // with an update of its row, which has the same key.
             key(hash, LockMode::KeyShare)?;
@@ -163,8 +160,8 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     // PostgreSQL releases a lock early if its object was renamed or dropped meanwhile, or if it has
     // only looked at a relation. But certification and helpers would still go by the lock, and fail
     // those who came after it.
-    let is_kept = mode >= STRONG || is_relation && shmem::lock_state().mode().waits_at_origin();
-    if is_kept && shmem::lock_state().is_on() {
+    let is_kept = mode >= STRONG || is_relation;
+    if is_kept && shmem::lock_state().has_group() {
         group_locks::keep(object.class, object.oid, mode)?;
     }
     let weakest = if is_relation {
@@ -365,8 +362,7 @@ pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
         index: Oid(relation::oid(index)),
         again,
     })?;
-    let is_ahead = bounds::INDEX_AHEAD_PAGES.is_exceeded_by(pages as usize)
-        || runs_foreign_code && shmem::lock_state().mode().applies_large_ahead();
+    let is_ahead = bounds::INDEX_AHEAD_PAGES.is_exceeded_by(pages as usize) || runs_foreign_code;
     if is_ahead {
         builds_ahead(relation::oid(index));
     }
@@ -391,35 +387,11 @@ pub fn take_built_ahead() -> Vec<(u32, Gid)> {
 /// Adds the settings of the session for building an index, or those of a table, as far as the
 /// changeset does not have them yet.
 pub(super) fn add_settings(relation: u32) -> Result<()> {
-    let privileged = shmem::group().all_run(Release::V0_5);
-    let settings = Settings::of_session(privileged, Purpose::Computing(relation))?;
+    let settings = Settings::of_session(Purpose::Computing(relation))?;
     let sent = with(|state| std::mem::take(&mut state.settings));
     (settings.since(&sent)).try_for_each(|assignment| step(SchemaStep::Setting { assignment }))?;
     with(|state| state.settings = settings);
     Ok(())
-}
-
-/// Tells all members that this one has built a new index, or why it could not. It had committed
-/// everything up to `since` before it began.
-pub fn index_answer(
-    index: u32,
-    member: u16,
-    since: Gid,
-    error: Option<(u32, &CStr)>,
-) -> Result<()> {
-    let (sqlstate, message) = error.unwrap_or((0, c""));
-    step(SchemaStep::Answer {
-        task: Oid(index),
-        member,
-        since,
-        sqlstate,
-        message,
-    })
-}
-
-/// Asks all other members for an index that is not valid.
-pub fn index_wanted(index: u32) -> Result<()> {
-    step(SchemaStep::IndexWanted { index: Oid(index) })
 }
 
 /// Captures the tuple that the new file of a sequence gets.

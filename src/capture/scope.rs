@@ -7,7 +7,6 @@ use super::{transaction as captured, trigger};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, schema, shmem, transaction};
 use crate::process::{channel, left};
-use pgr_core::mode::Release;
 use pgr_core::shmem::part::Upkeep;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
@@ -181,21 +180,14 @@ pub fn check_schema_change() -> Result<()> {
             .hint("Change the schema outside of the functions of indexes."));
     }
     left::check_writes()?;
-    let (detail, hint) = if !shmem::group().all_run(Release::V0_2) {
-        (
-            "Some member of the replication group runs a release that can't apply schema changes.",
-            "Try again when all members run this release.",
-        )
-    } else if shmem::server().lacks_views.load(Ordering::SeqCst) != 0 && !COMPLETES_UPGRADE.get() {
-        // Until the OIDs of indexes are settled, a new object could have that of another member's
-        // index.
-        (
-            "The replication group is completing its upgrade.",
-            "Try again in a moment.",
-        )
-    } else {
-        return Ok(());
-    };
-    let message = "cannot change the schema of a replicated database now";
-    Err(PgError::new("0A000", message).detail(detail).hint(hint))
+    // Until the OIDs of indexes are settled, a new object could have that of another member's
+    // index.
+    if shmem::server().has_unsettled_indexes.load(Ordering::SeqCst) != 0 && !COMPLETES_UPGRADE.get()
+    {
+        let message = "cannot change the schema of a replicated database now";
+        return Err(PgError::new("0A000", message)
+            .detail("The replication group is completing its upgrade.")
+            .hint("Try again in a moment."));
+    }
+    Ok(())
 }

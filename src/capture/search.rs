@@ -149,7 +149,8 @@ impl Window {
 }
 
 /// Turns a search in an index of this relation into keys. Also returns its window, if the search
-/// reads less when it stops early. Unless it `may_narrow`, it uses only keys of release 0.5.0.
+/// reads less when it stops early. Unless it `may_narrow`, it uses only the keys that all writers
+/// have.
 pub fn sought(
     relation: &Relation,
     index: Handle,

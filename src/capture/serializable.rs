@@ -8,7 +8,6 @@ use crate::pg::{backend, shmem, transaction};
 use crate::process::{channel, membership};
 use pgr_core::changeset::Key;
 use pgr_core::ids::Gid;
-use pgr_core::mode::Release;
 use pgr_core::shmem::ProcSlot;
 use pgr_core::shmem::stamps::SnapshotBounds;
 use pgr_core::writeset::hash::{KeyHash, What};
@@ -152,13 +151,10 @@ pub fn stamped() {
 
 /// Whether the transaction may pass although its reads are outdated.
 pub fn may_be_late() -> bool {
-    is_tracked()
-        && state::with(|t| t.duty == Duty::Stamps && !t.has_unstable_keys)
-        && shmem::lock_state().mode().passes_late_writers()
+    is_tracked() && state::with(|t| t.duty == Duty::Stamps && !t.has_unstable_keys)
 }
 
-/// Whether all writers that the snapshot does not show have the keys of release 0.6.0 for their
-/// index entries.
+/// Whether all writers that the snapshot does not show have named their index entries in full.
 pub(super) fn may_narrow() -> bool {
     (shmem::shared().stamps()).are_all_named_after(state::with(|t| t.bounds.low))
 }
@@ -171,8 +167,6 @@ pub fn is_tracked() -> bool {
 /// Whether SERIALIZABLE transactions ignore the rows that this one writes, as on one server.
 pub fn is_plain() -> bool {
     !transaction::is_serializable()
-        && shmem::lock_state().mode().serializes_like_one_server()
-        && shmem::group().all_run(Release::V0_4)
 }
 
 /// Stops recording when the transaction ends.

@@ -8,9 +8,8 @@ use super::transaction;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::replorigin::{self, CATALOG};
-use crate::pg::{shmem, sys};
+use crate::pg::sys;
 use pgr_core::changeset::schema::SchemaStep;
-use pgr_core::mode::Release;
 use pgr_core::row::layout::Span;
 
 /// Column of `pg_subscription_rel` with the state of a table.
@@ -31,7 +30,7 @@ pub fn is_catalog(catalog: u32) -> bool {
 /// then.
 #[must_use]
 pub fn is_captured(catalog: u32) -> bool {
-    is_catalog(catalog) && replorigin::is_subscriber() && shmem::group().all_run(Release::V0_2)
+    is_catalog(catalog) && replorigin::is_subscriber()
 }
 
 /// Called when a row of `pg_subscription_rel` changes, with its old and new values. A worker may

@@ -1,13 +1,12 @@
 //! Keys for table locks: those of LOCK TABLE, and those taken to change or lock rows.
 
 use super::transaction;
+use crate::pg::backend;
 use crate::pg::guard::Result;
 use crate::pg::relation;
 use crate::pg::transaction::{in_vacuum, local_id};
-use crate::pg::{backend, shmem};
 use crate::process::{channel, left};
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
-use pgr_core::mode::Release;
 use pgr_core::writeset::hash::KeyHash;
 use pgr_core::writeset::table_mode::{self, ROW_EXCLUSIVE, ROW_SHARE, TableKey};
 use rapidhash::fast::SeedableState;
@@ -60,18 +59,6 @@ fn with_granted<T>(body: impl FnOnce(&mut Granted) -> T) -> T {
     })
 }
 
-/// Visits the relations, and their indexes, that the transaction has locked to change rows.
-pub fn each_granted(mut visit: impl FnMut(u32)) {
-    GRANTED.with(|granted| {
-        let granted = granted.borrow();
-        let granted = granted.iter().filter(|g| g.transaction == local_id());
-        let locks = granted.flat_map(|g| g.at.keys());
-        for (relation, _) in locks.filter(|(_, mode)| *mode == ROW_EXCLUSIVE) {
-            visit(*relation);
-        }
-    });
-}
-
 /// `lock_gid` of a lock that the transaction holds in this mode.
 fn lock_gid(relation: u32, mode: i32) -> Gid {
     GRANTED
@@ -113,7 +100,7 @@ pub fn locked(relation: u32, mode: i32, children: bool) -> Result<()> {
     if persistence != b'p' {
         return Ok(());
     }
-    left::check_data_locks()?;
+    left::check_locks()?;
     transaction::enter()?;
     append(relation, mode, keys)?;
     // Changed rows have the keys of their partition, even if the statement names the parent. So a
@@ -136,19 +123,12 @@ pub fn held(relation: u32, mode: i32) -> Result<()> {
 /// definition may refer to the relation.
 pub fn keys_of_held(mode: i32) -> &'static [TableKey] {
     match table_mode::keys(mode) {
-        [] if shmem::lock_state().mode().trusts_locks_of_schema_changes() => {
-            &[table_mode::REFERRER]
-        }
-        [] => &[table_mode::ROW_LOCKER],
+        [] => &[table_mode::REFERRER],
         keys => keys,
     }
 }
 
 fn append(relation: u32, mode: i32, keys: &[TableKey]) -> Result<()> {
-    let keys = match keys {
-        [table_mode::INTENT] if !shmem::group().all_run(Release::V0_5) => &[table_mode::WRITER],
-        keys => keys,
-    };
     let lock_gid = lock_gid(relation, mode);
     keys.iter().try_for_each(|k| key(relation, *k, lock_gid))
 }

@@ -183,8 +183,7 @@ pub fn excess() -> Excess {
             // What goes ahead only to save time keeps the keys of its rows.
             let is_huge = large && (state.changes_schema || state.ahead_bytes + entries > limit);
             Excess {
-                entries: entries > entries_max
-                    || is_slow && shmem::lock_state().mode().applies_large_ahead(),
+                entries: entries > entries_max || is_slow,
                 keys: b.has_many_keys()
                     && (is_huge || keys > limit || keys_count > CHANGESET_KEYS_MAX / 2),
             }
@@ -468,7 +467,7 @@ impl Pending {
         );
         let goes_ahead = match self.changes_schema {
             true => is_large || are_many,
-            false => is_large && are_many && shmem::lock_state().mode().applies_large_ahead(),
+            false => is_large && are_many,
         };
         (has_entries && goes_ahead).then(|| builder.take_entries(Vec::new(), []))
     }

@@ -6,12 +6,11 @@ use super::transaction::{self, KeyUse};
 use super::{serializable, table_lock, trigger};
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle};
-use crate::pg::{backend, catalog, rebuild, shmem, sys};
+use crate::pg::{backend, catalog, rebuild, sys};
 use crate::process::left;
 use pgr_core::changeset::LockMode;
 use pgr_core::changeset::entry::TruncateOptions;
 use pgr_core::ids::FIRST_NORMAL_OID;
-use pgr_core::mode::Release;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::KEY_RELATION;
 use pgr_core::writeset::table_mode;
@@ -34,10 +33,7 @@ pub fn begins(rel: Handle) -> Result<()> {
 
 /// Called after TRUNCATE with all truncated relations, including partitioned tables and their
 /// partitions.
-pub fn truncated(
-    relations: impl Iterator<Item = Handle>,
-    mut options: TruncateOptions,
-) -> Result<()> {
+pub fn truncated(relations: impl Iterator<Item = Handle>, options: TruncateOptions) -> Result<()> {
     if backend::is_helper() {
         return Ok(());
     }
@@ -64,9 +60,6 @@ pub fn truncated(
     for oid in &oids {
         let hash = KeyHash::new(*oid, What::Relation).finish();
         transaction::key(*oid, hash, KeyUse { mode, flags })?;
-    }
-    if !shmem::group().all_run(Release::V0_3) {
-        options = TruncateOptions::default();
     }
     transaction::append(|builder| builder.truncate(&oids, options))?;
     oids.into_iter().try_for_each(make_indexes_valid)

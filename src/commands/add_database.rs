@@ -7,14 +7,13 @@ use super::local_objects;
 use super::start_stop::{self, MembershipGuard, suitable};
 use super::visit::{self, DONE};
 use crate::member::databases::{self as messages, Change};
-use crate::member::helpers::system_views;
+use crate::member::system_views;
 use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{databases as pg, query, rebuild, shmem, transaction};
 use crate::process::{databases, starting};
 use crate::worker::{barrier, outcome};
-use pgr_core::mode::Release;
 use std::ffi::CStr;
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`], up to the databases that exist.
@@ -88,7 +87,7 @@ fn check() -> Result<()> {
 /// sessions go on meanwhile.
 pub fn add_current() -> Result<()> {
     let check_alone = || {
-        if start_stop::is_alone() && shmem::group().all_run(Release::V0_3) {
+        if start_stop::is_alone() {
             return Ok(());
         }
         Err(PgError::new("0A000", "cannot add an existing database to a replication group with several members")

@@ -16,7 +16,6 @@ use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::process::{channel, membership};
 use crate::worker::{barrier, fresh, readers};
 use pgr_core::ids::Gid;
-use pgr_core::mode::Release;
 use pgr_core::shmem::ProcSlot;
 use pgr_core::shmem::exports::{Export, Message, Name};
 use pgr_core::writeset::table_mode::ROW_EXCLUSIVE;
@@ -128,7 +127,7 @@ struct Taken {
 
 /// `None` if the group can't do that now.
 fn take_everywhere() -> Result<Option<Taken>> {
-    if !has_group() || !shmem::group().all_run(Release::V0_4) {
+    if !has_group() {
         return Ok(None);
     }
     channel::attach(false);

@@ -28,7 +28,7 @@ pub unsafe fn invite(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     rows.add(&[
         some(shmem::group().group_name.get()),
         some(shmem::group().id().0.cast_signed()),
-        some(shmem::group().features()),
+        some(shmem::group().level()),
         some(shmem::order().shown()),
         some(String::new()),
         some(String::new()),

@@ -38,7 +38,7 @@ const DECLARE_OTHERS: &str =
 /// Makes the unlogged relations of this process's database logged, unless they are to be local.
 /// The database is not replicated yet.
 pub(super) fn make_logged() -> Result<()> {
-    if guc::shares_unlogged() != Some(false) {
+    if guc::shares_unlogged() {
         if let Some(tables) = query::first(WOULD_BE_PUBLISHED)? {
             let message = format!("unlogged tables would become part of a publication: {tables}");
             return Err(PgError::new("55000", message)

@@ -13,7 +13,6 @@ use pgr_core::ids::MemberId;
 use pgr_core::locks::key::{Lock, Mode, Owner};
 use pgr_core::locks::request::Question;
 use pgr_core::locks::survey::{Activity, Edge, Findings, Login, PREPARED_SLOT, Scope};
-use pgr_core::mode::Release;
 use pgr_core::shmem::SlotNo;
 use std::cell::Cell;
 use std::collections::hash_map::Entry;
@@ -44,10 +43,11 @@ fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
     })
 }
 
-/// `None` if the group doesn't lock across members. The coordinator can't ask itself.
+/// `None` without a group. The coordinator can't ask itself.
 pub(super) fn survey(scope: Scope) -> Result<Option<Findings>> {
-    let may_ask =
-        shmem::try_shared().is_some() && group_locks::is_session() && shmem::lock_state().is_on();
+    let may_ask = shmem::try_shared().is_some()
+        && group_locks::is_session()
+        && shmem::lock_state().has_group();
     Ok(may_ask.then(|| ask::survey(scope)).transpose()?.flatten())
 }
 
@@ -216,9 +216,7 @@ pub unsafe fn add_blockers(pid: i32, found: *mut *mut sys::Datum, count: *mut c_
 /// # Safety
 /// `call` must be the call data of `pg_stat_get_activity`, which has begun its result.
 pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> Result<()> {
-    let is_shown = membership::is_member()
-        && guc::shows_group_activity().unwrap_or_else(databases::is_whole_server)
-        && shmem::group().all_run(Release::V0_3);
+    let is_shown = membership::is_member() && guc::shows_group_activity();
     if !is_shown || wanted.is_some_and(|pid| !pids::is_of_group(pid)) {
         return Ok(());
     }

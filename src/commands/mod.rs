@@ -10,7 +10,6 @@ pub mod lock_waits;
 pub mod remove_member;
 pub mod set_gcs;
 pub mod set_leader;
-pub mod set_locks;
 pub mod slot_consumers;
 pub mod start_stop;
 pub mod stat;

@@ -8,7 +8,6 @@ use crate::pg::{elog, shmem, sys};
 use crate::process::wait::{Topic, Wait};
 use crate::worker::errors;
 use pgr_core::ids::MemberId;
-use pgr_core::mode::Release;
 use pgr_core::moving::swap::plan::{self, Value};
 use pgr_core::shmem::swap::SwapStage;
 use std::ffi::CStr;
@@ -20,10 +19,6 @@ pub fn set(name: &CStr, values: &[Value], top_level: bool) -> Result<()> {
     replicated(name)?;
     if !shmem::group().is_online() {
         return Err(errors::closed());
-    }
-    if !shmem::group().all_run(Release::V0_2) {
-        let message = "cannot change the engine while a member of the replication group has an earlier release";
-        return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }
     let members: Vec<MemberId> = shmem::reports()
         .members

@@ -35,9 +35,7 @@ fn obstacle(member: &MemberRow) -> Option<PgError> {
         Some(GroupState::Online) => {}
         Some(state) => return Some(cannot(format!("Its state is \"{}\".", state.name()))),
         None => {
-            return Some(cannot(
-                "It is not connected, or of an earlier release.".into(),
-            ));
+            return Some(cannot("It is not connected.".into()));
         }
     }
     let members = shmem::reports().members.get();

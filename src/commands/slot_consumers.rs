@@ -7,7 +7,6 @@ use crate::process::{failover, pids};
 use pgr_core::failover::registry::Slot;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::survey::Scope;
-use pgr_core::mode::Release;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -21,7 +20,7 @@ pub fn find() -> Result<()> {
     REMOTE.take();
     let mut slots = failover::all();
     slots.retain(|slot| ![MemberId(0), shmem::group().me()].contains(&slot.hold.member));
-    if slots.is_empty() || !shmem::group().all_run(Release::V0_5) {
+    if slots.is_empty() {
         return Ok(());
     }
     let findings = survey(Scope::Consumers {})?.unwrap_or_default();

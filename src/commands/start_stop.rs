@@ -1,6 +1,6 @@
 //! START, STOP and ABANDON REPLICATION, ALLOW WRITES, and the checks that all commands share.
 
-use crate::member::helpers::system_views;
+use crate::member::system_views;
 use crate::member::{admission, coordinator, site, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
@@ -15,7 +15,7 @@ use pgr_core::datadir::join_signal;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId};
 use pgr_core::limits::GROUP_NAME_BYTES_MAX;
-use pgr_core::mode::Release;
+use pgr_core::release;
 use pgr_core::runtime::rejoin;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::ffi::{CStr, c_int};
@@ -121,8 +121,8 @@ pub(super) fn start_group(database: u32, group: &str, others: Others) -> Result<
     );
     // Its only member is this one.
     shmem::group()
-        .features
-        .store(Release::CURRENT.level().into(), Ordering::Relaxed);
+        .level
+        .store(release::CURRENT.into(), Ordering::Relaxed);
     let _starting = close_for_start(database)?;
     // The coordinator answers at once, and a cancel would have no effect any more.
     let _held = HeldInterrupts::new();

@@ -100,6 +100,9 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         GroupState::Failed => shmem::group().failure.get(),
         GroupState::Stalled => disks::problem(),
         GroupState::Lagging => disks::lack().unwrap_or_else(|| disks::LAGS.into()),
+        GroupState::Recovering if !shmem::reports().upgrade_step.get().is_empty() => {
+            shmem::reports().upgrade_step.get()
+        }
         GroupState::Joining if !shmem::reports().join_problem.get().is_empty() => {
             shmem::reports().join_problem.get()
         }

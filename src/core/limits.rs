@@ -39,7 +39,7 @@ pub const FRAGMENT_PART_BYTES: usize = 16 << 10;
 pub const SMALL_CHANGESET_BYTES: usize = 64 << 10;
 /// Minimum size of entries for compression, in a changeset or a fragment.
 pub const COMPRESSED_FROM_BYTES: usize = 2 << 10;
-/// With the new defaults, a transaction with more entries or more of their bytes sends them ahead.
+/// A transaction with more entries or more of their bytes sends them ahead.
 /// At its turn it would hold up all others for more than a few tenths of a second.
 pub const AT_TURN_ENTRIES_MAX: usize = 16 << 10;
 /// See [`AT_TURN_ENTRIES_MAX`]. A batch of COPY is one entry.
@@ -55,15 +55,12 @@ pub const PACE_TICKS: u32 = 50;
 /// A member that applies a large transaction early reports at least once in this many ticks. Its
 /// helper may be building an index.
 pub const STREAM_REPORT_TICKS: u32 = 10;
-/// A large transaction waits this many ticks for a member that has not said whether it applies it
-/// early.
-pub const PACE_FIRST_TICKS: u32 = 2;
-const _: () = assert!(PACE_FIRST_TICKS < PACE_TICKS && STREAM_REPORT_TICKS < PACE_TICKS);
+const _: () = assert!(STREAM_REPORT_TICKS < PACE_TICKS);
 /// Above this number of keys, a transaction drops duplicates. If that is not enough, keys of whole
 /// relations replace the others.
 pub const KEYS_EXACT_MAX: usize = 64 << 10;
 /// Maximum number of transactions in a group whose fragments wait for their changesets. This bound
-/// and the next two hold only with the rules of releases before 0.6.0.
+/// and the next two hold only in a log without the rules of 0.6.0.
 pub const OPEN_TRANSACTIONS_MAX: usize = 256;
 /// If more bytes were ordered since the last checkpoint, no new transaction may send fragments
 /// while others are open.
@@ -127,28 +124,13 @@ pub const QUESTION_TICKS: u32 = 100;
 pub const EXPORTS_MAX: usize = 16;
 /// Templates that a member copies at a time, each in a process, ahead of their CREATE DATABASE.
 pub const TEMPLATE_COPIES_MAX: usize = 8;
-/// Maximum number of relations in a reservation. They fit into one imessage.
-pub const RESERVED_RELATIONS_MAX: usize = 8;
-/// Maximum number of changesets of other members during a reservation.
-pub const RESERVATION_ENTRIES: u32 = 10_000;
-/// After this many ticks any member may end a reservation, by a message in the order, because its
-/// owner may be gone.
-pub const RESERVATION_TICKS: u32 = 100;
-/// A session waits at most this many ticks until its member may reserve relations again. Then it
-/// goes on without.
-pub const REST_TICKS_MAX: u32 = 50;
-/// It waits only this many ticks while other members write nothing, because then nobody is in its
-/// way.
-pub const REST_IDLE_TICKS: u32 = 2;
-/// After this many SERIALIZABLE transactions in a row whose reads were outdated, a session locks
-/// their tables.
-pub const LOSSES_BEFORE_LOCKS: u32 = 3;
-/// It gives these locks up when it has been idle or waiting for so many seconds.
-pub const UNASKED_LOCK_SECONDS: u32 = 5;
-/// After this many lost transactions in a row, a session asks for a reservation.
-pub const LOSSES_BEFORE_RESERVATION: u32 = 8;
-/// Bytes of a client's messages that are kept for running a query again.
-pub const REPEATED_BYTES_MAX: usize = 256 << 10;
+/// After this many lost transactions in a row, an optimistic session waits for its locks.
+pub const LOSSES_BEFORE_WAITING: u32 = 8;
+/// Most row locks that travel with a changeset. The leader decides about them in one step.
+pub const ENCLOSED_LOCKS_MAX: usize = 1024;
+/// Ticks for which a leader must have met no member of the previous release, before it upgrades a
+/// group whose mode keeps its own members closed.
+pub const UPGRADE_TICKS: u32 = 50;
 /// Minimum number of delivered messages between two checkpoints of the certification state.
 pub const CHECKPOINT_EVERY_MESSAGES: usize = 10_000;
 /// Maximum number of a member's own messages that are not delivered. Further ones wait.
@@ -177,7 +159,7 @@ pub const PREPARED_ROW_LOCKS_MAX: usize = 48;
 /// How long the keys of a transaction stay pinned while it commits on foreign servers.
 pub const FOREIGN_COMMIT_TICKS: u32 = 300;
 /// How long a commit on foreign servers keeps its keys pinned, in µs of the time of day. This is
-/// for the changesets of release 0.3.0.
+/// for changesets without `FLAG_STRICT`.
 pub const FOREIGN_COMMIT_MICROS: i64 = 30_000_000;
 /// Size of the key in the file of the group secret.
 pub const SECRET_BYTES: usize = 32;
@@ -303,7 +285,7 @@ pub const LOCK_BYTES_PER_STOCK: usize = 1024;
 pub const READ_LEASE: Duration = Duration::from_millis(400);
 /// A member's sessions keep advisory locks for so long after it has asked for a read barrier.
 pub const ADVISORY_LEASE: Duration = Duration::from_secs(5);
-/// Those on the home of advisory locks keep them for so long, with the new defaults.
+/// Those on the home of advisory locks keep them for so long.
 pub const HOME_ADVISORY_LEASE: Duration = Duration::from_millis(2400);
 /// Jobs that a member does for sessions of others at the same time. Further ones wait.
 pub const MAINTENANCE_WORKERS_MAX: usize = 16;

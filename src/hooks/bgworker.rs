@@ -137,7 +137,7 @@ pub fn gate() -> Result<()> {
     }
     drain::enter();
     if let Some(why) = obstacle_to_writes() {
-        if shmem::lock_state().mode().refuses_stale_reads() && !membership::may_see_old_data() {
+        if !membership::may_see_old_data() {
             return Err(rights::unknown(&why));
         }
         backend::set_default_read_only(true)?;
@@ -262,6 +262,7 @@ fn check_open() -> Result<()> {
         .hint("Start this server as usual, and run ALTER DATABASE ... STOP REPLICATION."));
     }
     let other = "Connect to another member of the group.";
+    let step = shmem::reports().upgrade_step.get();
     match state {
         GroupState::Online
         | GroupState::NoQuorum
@@ -273,6 +274,10 @@ fn check_open() -> Result<()> {
         GroupState::Off | GroupState::Recovering if guc::gcs().is_none() => Err(closed(
             "\"replication_gcs\" is not set, and the database belongs to",
             "Set \"replication_gcs\" and restart the server.",
+        )),
+        GroupState::Off | GroupState::Recovering if !step.is_empty() => Err(closed(
+            "It waits for a step of the upgrade of",
+            &format!("{}.", crate::worker::errors::capitalized(&step)),
         )),
         GroupState::Off | GroupState::Recovering => Err(closed(
             "It is catching up with",

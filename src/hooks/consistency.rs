@@ -10,11 +10,6 @@ use std::ffi::{CStr, c_char, c_void};
 #[unsafe(no_mangle)]
 pub static mut pgr_awaits_shown: bool = false;
 
-/// The session has lost several times in a row. Before its next snapshot, it asks the group to
-/// reserve the relations on which it lost.
-#[unsafe(no_mangle)]
-pub static mut pgr_reserves: bool = false;
-
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_before_snapshot() {
     boundary(|| consistency::before_snapshot().map(|()| lsns::before_snapshot()));

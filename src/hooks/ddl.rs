@@ -1,10 +1,10 @@
 //! START and STOP REPLICATION, and refused statements.
 
-use crate::commands::{add_database, local_objects, start_stop};
-use crate::pg::guard::{boundary, boundary_nofail};
+use crate::commands::start_stop;
+use crate::pg::guard::boundary;
 use crate::pg::relation::Handle;
-use crate::pg::{guc, sys, text};
-use crate::process::{databases, singleton};
+use crate::pg::{sys, text};
+use crate::process::singleton;
 use crate::utility::{self, classify};
 use std::ffi::{CStr, c_char};
 
@@ -23,19 +23,14 @@ unsafe extern "C" fn pgr_start_replication(
             text::optional(gcs),
         )
     };
-    boundary(|| {
-        if !start_stop::start(name, group, gcs, top_level)? {
-            add_database::add_current()?;
-        }
-        local_objects::warn()
-    });
+    boundary(|| utility::start::database(name, group, gcs, top_level));
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_start_server_replication(arguments: *const sys::List) {
     // ALTER SYSTEM UPDATE REPLICATION has no arguments.
     if arguments.is_null() {
-        return boundary(utility::defaults::update);
+        return boundary(utility::start::update);
     }
     // SAFETY: the grammar makes a list of two strings; only the second one may be null.
     let [group, gcs] = [0, 1].map(|nth| unsafe {
@@ -44,17 +39,12 @@ unsafe extern "C" fn pgr_start_server_replication(arguments: *const sys::List) {
             .cast::<sys::String>();
         string.as_ref().map(|string| CStr::from_ptr(string.sval))
     });
-    boundary(|| utility::defaults::start_server(group.unwrap_or_default(), gcs));
+    boundary(|| utility::start::server(group.unwrap_or_default(), gcs));
 }
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_opens_large_object() {
     boundary(classify::stale_reads::check_outside_executor);
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_shares_unlogged() -> bool {
-    boundary_nofail(|| guc::shares_unlogged().unwrap_or_else(databases::is_whole_server))
 }
 
 #[unsafe(no_mangle)]

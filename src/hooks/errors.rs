@@ -1,17 +1,13 @@
 //! Looks at errors before they are reported.
 //!
-//! Under REPEATABLE READ, the executor raises 40001 in many places if a row was changed after the
-//! transaction's snapshot. And a session that began without a majority is read-only, but PostgreSQL
-//! can't say why. `emit_log_hook` gets the errors that end a statement, if the server logs errors
-//! (`log_min_messages`). If it misses one, only fairness and an explanation suffer.
+//! A session that began without a majority is read-only, but PostgreSQL can't say why.
+//! `emit_log_hook` gets the errors that end a statement, if the server logs errors
+//! (`log_min_messages`). If it misses one, only an explanation suffers.
 
 use crate::member::subscription;
 use crate::pg::guard::{boundary_nofail, pack_sqlstate};
 use crate::pg::{sys, text};
-use crate::process::membership;
-use crate::worker::fairness;
 
-const SERIALIZATION_FAILURE: i32 = pack_sqlstate("40001") as i32;
 const READ_ONLY_TRANSACTION: i32 = pack_sqlstate("25006") as i32;
 
 /// Sets `emit_log_hook`. Runs in the postmaster before any library can set it.
@@ -25,9 +21,6 @@ unsafe extern "C" fn emitted(error: *mut sys::ErrorData) {
     // SAFETY: PostgreSQL passes the error that it is about to report, and this process has one
     // thread.
     let (error, is_read_only) = unsafe { (&mut *error, sys::pgr_is_read_only) };
-    if error.sqlerrcode == SERIALIZATION_FAILURE && membership::enabled() {
-        boundary_nofail(fairness::overtaken);
-    }
     // PostgreSQL frees the texts of warnings one by one, but those of errors with their memory
     // context.
     let is_error = error.elevel == sys::ERROR as i32;

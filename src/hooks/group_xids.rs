@@ -14,16 +14,6 @@ extern "C" fn pgr_do_has_group_xids() -> bool {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_show_group_xids() -> *const c_char {
-    if boundary_nofail(group_xid::is_wanted) {
-        c"on"
-    } else {
-        c"off"
-    }
-    .as_ptr()
-}
-
-#[unsafe(no_mangle)]
 extern "C" fn pgr_current_xid() -> u64 {
     boundary(|| group_xid::number().map(id::xid8))
 }

@@ -3,10 +3,11 @@
 use crate::apply::{helper, maintenance_worker, rebuild};
 use crate::commands::add_database;
 use crate::member;
-use crate::member::helpers::system_views;
+use crate::member::system_views;
 use crate::pg::background::{self, Background};
 use crate::pg::guard::boundary;
 use crate::pg::sys;
+use crate::upgrade::completion;
 
 /// This process applies changes of other members.
 #[unsafe(no_mangle)]
@@ -22,8 +23,8 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
         match kind {
             Background::IndexBuilder => rebuild::main(),
             Background::MaintenanceWorker => maintenance_worker::main(),
+            Background::Upgrader => completion::main(),
             Background::ViewMaker => system_views::main(),
-            Background::ViewMakerForOne => system_views::main_for_one(),
             Background::CollationSurvey => member::collations::main(),
             Background::RowChecker => member::row_check::main(),
             Background::Sender => member::resync::processes::sender(),

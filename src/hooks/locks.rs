@@ -8,13 +8,12 @@ use crate::member::cancels;
 use crate::pg::group_locks::{Contended, HeapRow, is_of_catalog};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::{guc, shmem, sys};
-use crate::process::databases;
+use crate::pg::sys;
 use crate::worker::ahead;
 use crate::worker::locks::rows::{self, Policy};
 use crate::worker::locks::{catalog_rows, catalogs, objects, prepared, refusals};
 use pgr_core::session::locker::state::Refusal;
-use std::ffi::{c_char, c_int};
+use std::ffi::c_int;
 
 /// The session has asked for a lock that the group may have to know of.
 #[unsafe(no_mangle)]
@@ -255,32 +254,6 @@ unsafe extern "C" fn pgr_do_forward_cancel(pid: c_int, key: *const u8, length: c
 unsafe extern "C" fn pg_stat_get_replication_lock_waits(call: sys::FunctionCallInfo) -> sys::Datum {
     // SAFETY: PostgreSQL passes the call.
     boundary(|| unsafe { lock_waits::waits(call) })
-}
-
-/// Whether the group of this server locks across members; `None` without a group.
-fn group_has_locks() -> Option<bool> {
-    databases::has_group().then(|| shmem::lock_state().is_on())
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_show_locks() -> *const c_char {
-    match group_has_locks().unwrap_or_else(guc::begins_with_locks) {
-        true => c"group".as_ptr(),
-        false => c"local".as_ptr(),
-    }
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_show_consistency() -> *const c_char {
-    let name = match (guc::reads(), guc::consistent_after()) {
-        (guc::Reads::Auto, _) if group_has_locks() != Some(true) => c"eventual",
-        (guc::Reads::Auto | guc::Reads::Fresh, _) => c"fresh",
-        (guc::Reads::Eventual, false) => c"eventual",
-        (guc::Reads::Eventual, true) => c"after",
-        (guc::Reads::Before, false) => c"before",
-        (guc::Reads::Before, true) => c"before_and_after",
-    };
-    name.as_ptr()
 }
 
 /// See postgres_r.h.

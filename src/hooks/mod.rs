@@ -21,7 +21,7 @@ mod notify;
 mod pids;
 mod read;
 mod recovery;
-mod retry;
+mod retired;
 mod schema;
 mod sequence;
 mod server;

@@ -72,11 +72,6 @@ extern "C" fn pgr_process_abort_interrupt() {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_do_write_interrupt() {
-    boundary(victim::serve_in_write);
-}
-
-#[unsafe(no_mangle)]
 extern "C" fn pgr_victim_detail() -> *const c_char {
     boundary_nofail(victim::detail)
 }

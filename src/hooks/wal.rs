@@ -91,7 +91,6 @@ fn archive_recovery_ends() -> Result<()> {
         group: shmem::group().id(),
         database,
         members: Vec::new(),
-        has_locks: false,
         name: name.clone(),
     });
     restored::note_tasks()
@@ -126,7 +125,6 @@ fn left() -> Result<()> {
     })?;
     if let Some(left) = left {
         process::databases::begin_with(&List::of_one(left.group, left.database.0));
-        shmem::lock_state().recall(left.has_locks);
         shmem::group().left.store(left.database.0, Ordering::SeqCst);
         shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
     }

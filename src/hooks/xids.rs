@@ -19,13 +19,6 @@ pub fn install() {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_plans_xids(uses: sys::PgrXidUses) {
-    let is_warned = boundary(|| xids::warn(uses));
-    // SAFETY: a variable of this process.
-    unsafe { pgr_knows_of_xids = is_warned };
-}
-
-#[unsafe(no_mangle)]
 extern "C" fn pgr_plans_horizon() {
     boundary(xids::warn_of_horizon);
     // SAFETY: a variable of this process.

@@ -95,7 +95,6 @@ fn leaves() -> Option<Left> {
         group: shmem::group().id(),
         database,
         members: others.into_iter().map(|m| m.address).collect(),
-        has_locks: shmem::lock_state().was_on() || shmem::lock_state().is_on(),
         name: shmem::group().group_name.get(),
     })
 }

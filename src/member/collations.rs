@@ -160,7 +160,7 @@ pub struct Surveys {
     /// The database of the last survey. They take turns.
     last: u32,
     next: Instant,
-    told: Option<(ByLibrary<bool>, u8)>,
+    told: Option<ByLibrary<bool>>,
 }
 
 impl Surveys {
@@ -203,12 +203,9 @@ impl Surveys {
         }
     }
 
-    /// The libraries in use and the features of the group, if either has changed.
-    pub fn news(&mut self) -> Option<(ByLibrary<bool>, u8)> {
-        let now = (
-            load(&shmem::server().used_collations),
-            shmem::group().features(),
-        );
+    /// The libraries in use, if they have changed.
+    pub fn news(&mut self) -> Option<ByLibrary<bool>> {
+        let now = load(&shmem::server().used_collations);
         (self.told.replace(now) != Some(now)).then_some(now)
     }
 }

@@ -33,7 +33,7 @@ use pgr_core::datadir::{crashes, diverged, resync_files};
 use pgr_core::gcs::egcs::members::TOO_OLD;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, MemberId, Oid};
-use pgr_core::mode::Release;
+use pgr_core::release;
 use pgr_core::runtime::event_loop::{Loop, LoopExit};
 use pgr_core::runtime::start::{self, Site, Started};
 use pgr_core::runtime::start_error::StartError;
@@ -159,7 +159,6 @@ fn form(session: SlotNo) -> Result<()> {
             // The session has flushed all WAL, so no version of a column is higher.
             let has_column_versions = site.minor >= FIRST_MINOR;
             let birth = Birth {
-                has_locks: guc::begins_with_locks(),
                 column_versions: has_column_versions.then(|| Counter(decoding::flushed())),
             };
             start::bootstrap(&site, group, birth).map_err(|e| e.to_string())?;
@@ -168,7 +167,7 @@ fn form(session: SlotNo) -> Result<()> {
                 name: shmem::group().group_name.get(),
                 database,
                 gid: Gid::ZERO,
-                features: Release::CURRENT.level(),
+                level: release::CURRENT,
                 has_column_versions,
             };
             membership::adopt_formats(&state);
@@ -468,12 +467,6 @@ fn begin_and_run(
         elog::log(
             sys::LOG,
             &format!("replication group: using poll, because io_uring is not available: {why}"),
-        );
-    }
-    if guc::insecure_network() {
-        elog::log(
-            sys::LOG,
-            "\"replication_insecure_network\" has no effect: members encrypt what they send to each other",
         );
     }
     shmem::group()

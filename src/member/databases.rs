@@ -45,7 +45,7 @@ pub enum Change {
     Add { database: u32 },
     /// New databases are replicated from now on.
     AddFuture {},
-    /// Only the database with number 0 is replicated from now on. Only earlier releases send it.
+    /// Only the database with number 0 is replicated from now on. Only stored logs have this.
     KeepOne {},
     /// Only a question: whether the template of a CREATE DATABASE is copied. The first begins that.
     Copy {
@@ -149,7 +149,7 @@ pub fn send(change: &Change, task: u32, keys: &[Key]) -> Result<Sent> {
                 "55006",
                 "cannot drop or rename the only database of a replication group",
             )
-            .hint("Create another one first.")
+            .hint("Create another one first, or run ALTER DATABASE ... STOP REPLICATION in it.")
         })?);
         if task == 0 {
             keys.push(existence(

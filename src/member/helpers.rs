@@ -1,6 +1,6 @@
 //! Helper processes, which the coordinator starts, watches and restarts.
 
-pub mod system_views;
+mod upgrader;
 
 use super::row_check;
 use crate::pg::{elog, guard, sys};
@@ -62,7 +62,7 @@ pub struct Helpers {
     begun: bool,
     /// Helpers that had ended at the last tick.
     ended: Vec<u32>,
-    view_maker: system_views::Maker,
+    upgrader: upgrader::Timer,
     comparisons: row_check::Timer,
 }
 
@@ -87,7 +87,7 @@ impl Helpers {
             ordinary,
             begun: false,
             ended: Vec::new(),
-            view_maker: system_views::Maker::default(),
+            upgrader: upgrader::Timer::default(),
             comparisons: row_check::Timer::default(),
         }
     }
@@ -125,7 +125,7 @@ impl Helpers {
         }
         if self.begun {
             self.start_due();
-            self.view_maker.tick();
+            self.upgrader.tick();
             self.comparisons.tick();
         }
     }

@@ -18,7 +18,7 @@ use super::{collations, index_builder};
 use crate::pg::guard::PgError;
 use crate::pg::{backend, elog, guc, latch, shmem, sys, two_phase};
 use crate::process::wait::{self, Topic};
-use crate::process::{disks, lag_bound, log_dir};
+use crate::process::{disks, log_dir};
 use bytes::Bytes;
 use effects::tell;
 use pgr_core::coordinator;
@@ -174,7 +174,7 @@ impl PgHost {
             },
             flushed: self.positions.flushed(),
             log_waits: flushes.waiting,
-            lag_bound: lag_bound::bound(),
+            lag_bound: guc::max_lag(),
             join_timeout: guc::join_timeout(),
             idle_log_bytes: guc::idle_transaction_log_bytes(),
             space: self.space(),
@@ -306,8 +306,8 @@ impl Host for PgHost {
             }
         }
         self.positions.tick();
-        let level = stats.common.features.into();
-        shmem::group().features.fetch_max(level, Ordering::Relaxed);
+        let level = stats.level.into();
+        shmem::group().level.fetch_max(level, Ordering::Relaxed);
         let counters = &shmem::sessions().counters;
         counters.replays.store(stats.replays, Ordering::Relaxed);
         let copy = self.transfers.hold_log(stats);

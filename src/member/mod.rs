@@ -30,5 +30,6 @@ pub mod site;
 pub mod snapshot_keeper;
 mod stocks;
 pub mod subscription;
+pub mod system_views;
 pub mod template_copier;
 mod trust;

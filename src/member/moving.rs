@@ -11,7 +11,6 @@ use pgr_core::datadir::missing::found;
 use pgr_core::datadir::{auto_conf, group_file};
 use pgr_core::gcs::options::{self, DEFAULT_SECRET, Network, Options};
 use pgr_core::ids::MemberId;
-use pgr_core::mode::Release;
 use pgr_core::moving::swap::message::{Message, RECORD_FILE, Record};
 use pgr_core::moving::swap::{Progress, Server as _, Swap, plan};
 use pgr_core::runtime::listeners::Listeners;
@@ -98,9 +97,6 @@ impl Moving {
 
     /// Counts a tick. Returns the member's address if it has moved.
     pub fn tick(&mut self, listeners: &mut Listeners) -> Option<String> {
-        if !shmem::group().all_run(Release::V0_2) {
-            return None;
-        }
         let before = self.member.places.own().clone();
         self.follow_setting();
         if let Err(why) = self.follow_group() {

@@ -13,7 +13,6 @@ use pgr_core::locks::lock_state::{BackendLockState, SharedLockState};
 use pgr_core::locks::server::{Exported, Server, Transaction};
 use pgr_core::locks::survey::{Activity, Login, PREPARED_SLOT};
 use pgr_core::locks::table::Table;
-use pgr_core::mode::Release;
 use pgr_core::replica;
 use pgr_core::shmem::cancels::Cancels;
 use pgr_core::shmem::control::Reports;
@@ -110,17 +109,11 @@ impl Server for Postgres {
             slot: local.process.cast_unsigned(),
             id: local.id,
         });
-        let is_awaited = |t: &Transaction| match (
-            self.slot(t.slot).part(),
-            shmem::lock_state().mode().waits_at_origin(),
-        ) {
-            (
-                Some(ProcessKind::Session | ProcessKind::Parallel | ProcessKind::Autovacuum),
-                true,
-            ) => true,
-            // Helpers deal with maintenance, as they do without the group's locks.
-            (Some(ProcessKind::Session), false) => self.slot(t.slot).upkeep().is_none(),
-            _ => false,
+        let is_awaited = |t: &Transaction| {
+            matches!(
+                self.slot(t.slot).part(),
+                Some(ProcessKind::Session | ProcessKind::Parallel | ProcessKind::Autovacuum)
+            )
         };
         all.filter(is_awaited).collect()
     }
@@ -209,9 +202,7 @@ impl Server for Postgres {
     }
 
     fn role(&self, slot: u32) -> Vec<u8> {
-        let oid = shmem::group()
-            .all_run(Release::V0_4)
-            .then(|| group_locks::role_of(slot));
+        let oid = Some(group_locks::role_of(slot));
         let name = self.slot(slot).user.get();
         Login {
             name: name.as_bytes(),

@@ -34,8 +34,7 @@ pub(super) fn forbidden() -> Option<&'static str> {
     if guc::rejoin_interval().is_none() {
         return Some("\"replication_rejoin_interval\" is 0");
     }
-    (guc::provider().is_none() && resync::is_provider_set())
-        .then_some("\"replication_provider\" is set to ''")
+    (guc::resync() == guc::Resync::Off).then_some("\"replication_resync\" is off")
 }
 
 /// Removes a copy that is not wanted any more. A thread does that, because the member must go on
@@ -224,7 +223,6 @@ impl Resyncer {
             (Replaceability::Kept(obstacle), _) => {
                 format!("this server keeps its data, because {obstacle}")
             }
-            _ if !now.passive.takes_turns => "a copy needs this release on all members".into(),
             _ if !now.is_spare() => "it waits until the group has a majority without it".into(),
             _ if self.is_whole => "a new copy is whole, and waits for a restart".into(),
             _ if now.copy == CopyStage::Barred => {

@@ -37,8 +37,6 @@ use pass::{Pass, leads, numbers};
 use pgr_core::coordinator::row_check::Content;
 use pgr_core::datadir::comparisons::Progress;
 use pgr_core::ids::{Gid, MemberId};
-use pgr_core::mode::Release;
-use pgr_core::row::piece::Piece;
 use pgr_core::row::text;
 use pgr_core::shmem::row_hashes::Sums;
 use std::mem::ManuallyDrop;
@@ -73,8 +71,7 @@ pub(super) struct Timer {
 
 impl Timer {
     pub(super) fn tick(&mut self) {
-        let can_ask = || leads() && shmem::group().all_run(Release::V0_2);
-        let Some(interval) = guc::check_interval().filter(|_| can_ask()) else {
+        let Some(interval) = guc::check_interval().filter(|_| leads()) else {
             *self = Timer::default();
             return;
         };
@@ -182,14 +179,11 @@ pub fn main() -> Result<()> {
             start_if_absent();
             return Ok(());
         }
-        if let Some((gid, relation)) = shmem::chores().checks.question.asked() {
+        if let Some((gid, _)) = shmem::chores().checks.question.asked() {
             let stored = Progress::read(data_dir()).filter(|progress| progress.gid == gid);
             let piece = stored.and_then(|progress| progress.asked);
-            // Earlier releases ask for whole tables, and that is not stored.
-            let is_whole = !shmem::group().all_run(Release::V0_6);
             match piece {
                 Some((_, piece)) => checker.read(gid, piece)?,
-                None if is_whole => checker.read(gid, Piece::whole(0, relation))?,
                 None => {
                     release(&checks.question, gid);
                     does_not_know(gid)?;

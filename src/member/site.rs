@@ -12,7 +12,7 @@ use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::gcs::options::{self, Network, Options};
 use pgr_core::group_state::MemberRole;
 use pgr_core::limits::POOL_BLOCK_BYTES;
-use pgr_core::mode::Release;
+use pgr_core::release;
 use pgr_core::runtime::choice::Choice;
 use pgr_core::runtime::places::MemberAddress;
 use pgr_core::runtime::start::Site;
@@ -117,7 +117,7 @@ pub(super) fn site_of(options: &Options, trust: Trust) -> std::result::Result<Si
         pool: guc::max_helpers(),
         backend: Choice::from_env(),
         capabilities: capabilities(),
-        features: shmem::group().features(),
+        level: shmem::group().level(),
         minor: version::MINOR,
         role,
         parameters: GroupParameters::default(),
@@ -129,7 +129,7 @@ fn capabilities() -> Capabilities {
     // One block is subtracted because a chain may begin in the middle of its first block.
     let blocks = shmem::shared().largest_apply_blocks() as usize - 1;
     Capabilities {
-        features: Release::CURRENT.level(),
+        level: release::CURRENT,
         changeset_kb: ((blocks * POOL_BLOCK_BYTES) >> 10) as u32,
     }
 }

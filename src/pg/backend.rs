@@ -41,14 +41,6 @@ pub fn can_abort() -> bool {
     unsafe { sys::QueryCancelHoldoffCount == 0 }
 }
 
-/// Whether the process waits for its client, a lock, a time or another server. A signal handler may
-/// ask.
-#[must_use]
-pub fn waits_for_others() -> bool {
-    // SAFETY: reads the state of this process.
-    unsafe { sys::pgr_shim_waits_for_others() }
-}
-
 /// Whether nothing could end a wait now.
 #[must_use]
 pub fn holds_interrupts() -> bool {
@@ -293,24 +285,18 @@ pub fn is_autovacuum() -> bool {
     unsafe { sys::MyBackendType == sys::B_AUTOVAC_WORKER }
 }
 
+/// Whether this process is the postmaster, or runs without one.
+#[must_use]
+pub fn is_postmaster() -> bool {
+    // SAFETY: a variable of this process.
+    !unsafe { sys::IsUnderPostmaster }
+}
+
 /// Whether this process serves a client.
 #[must_use]
 pub fn is_client() -> bool {
     // SAFETY: reads variables of this process.
     unsafe { sys::pgr_shim_runs_sql() }
-}
-
-/// Whether to call [`crate::worker::consistency::before_snapshot`] before the session's next
-/// snapshot.
-pub fn set_reserves(reserves: bool) {
-    // SAFETY: a variable of this process.
-    unsafe { sys::pgr_reserves = reserves };
-}
-
-/// Sets whether the next transaction, a retry, waits to see what an earlier try lost against.
-pub fn set_awaits_winner(awaits: bool) {
-    // SAFETY: a variable of this process.
-    unsafe { sys::pgr_awaits_winner = awaits };
 }
 
 /// Sets whether the session's snapshots wait for the GID in `replication_read_after`.

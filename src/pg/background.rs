@@ -10,9 +10,9 @@ pub enum Background {
     /// Builds indexes.
     IndexBuilder,
     /// Creates the views that an upgrade brings.
-    ViewMaker,
+    Upgrader,
     /// Creates them in one more database.
-    ViewMakerForOne,
+    ViewMaker,
     /// Looks which collations a database uses.
     CollationSurvey,
     /// Compares rows with other members.
@@ -46,8 +46,8 @@ pub enum Background {
 impl Background {
     const ALL: [Background; 17] = [
         Self::IndexBuilder,
+        Self::Upgrader,
         Self::ViewMaker,
-        Self::ViewMakerForOne,
         Self::CollationSurvey,
         Self::RowChecker,
         Self::Sender,
@@ -79,7 +79,8 @@ impl Background {
     pub(super) const fn title(self) -> &'static CStr {
         match self {
             Self::IndexBuilder | Self::RestoredIndexer => c"replication index rebuild",
-            Self::ViewMaker | Self::ViewMakerForOne => c"replication view creation",
+            Self::Upgrader => c"replication upgrade",
+            Self::ViewMaker => c"replication view creation",
             Self::CollationSurvey => c"replication collation survey",
             Self::RowChecker => c"replication comparison",
             Self::Sender | Self::Receiver | Self::Inspector => c"replication copy",

@@ -5,14 +5,6 @@ use super::guard::Result;
 use super::relation::{self, Handle};
 use super::schema::Object;
 use super::{catalog, sys};
-use std::ffi::CStr;
-
-/// Whether the client of this session is pg_repack, which knows its own sessions in the same way.
-#[must_use]
-pub fn is_repack_session() -> bool {
-    // SAFETY: a string setting, which is never null once settings are initialized.
-    unsafe { CStr::from_ptr(sys::application_name) == c"pg_repack" }
-}
 
 /// Whether a relation is the sequence of a change log of pg_repack, which replays changes in the
 /// order of its values.

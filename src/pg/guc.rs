@@ -93,8 +93,7 @@ pub fn check_gid(value: &str) -> bool {
     let is_valid = parse_gid(value).is_some();
     if !is_valid {
         let detail = c"It must be a GID, as replication_last_gid shows it, or an empty string.";
-        // SAFETY: a C string; called in a check hook.
-        unsafe { sys::pgr_shim_guc_refuse(detail.as_ptr(), std::ptr::null()) };
+        refuse(detail, None);
     }
     is_valid
 }
@@ -120,8 +119,7 @@ pub fn check_log_keep_size(megabytes: i32) -> bool {
     let is_valid = !(0..64).contains(&megabytes);
     if !is_valid {
         let detail = c"It must be -1, or at least 64MB.";
-        // SAFETY: a C string; called in a check hook.
-        unsafe { sys::pgr_shim_guc_refuse(detail.as_ptr(), std::ptr::null()) };
+        refuse(detail, None);
     }
     is_valid
 }
@@ -165,13 +163,6 @@ pub fn files() -> [PathBuf; 3] {
         let path = unsafe { CStr::from_ptr(sys::pgr_shim_setting(name.as_ptr())) };
         OsStr::from_bytes(path.to_bytes()).into()
     })
-}
-
-/// `replication_insecure_network`.
-#[must_use]
-pub fn insecure_network() -> bool {
-    // SAFETY: as in `gcs`.
-    unsafe { sys::replication_insecure_network }
 }
 
 /// `replication_max_apply_delay`; `None` for no limit.
@@ -222,12 +213,14 @@ pub fn leader_priority() -> u16 {
     priority as u16
 }
 
-/// `replication_max_lag`; `None` if the group's mode decides, and 0 for no bound.
+/// `replication_max_lag`; `None` for no bound.
 #[must_use]
 pub fn max_lag() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    let ms = unsafe { sys::replication_max_lag };
-    u64::try_from(ms).ok().map(Duration::from_millis)
+    match unsafe { sys::replication_max_lag } {
+        ..0 => Some(Duration::from_secs(1)),
+        ms => milliseconds(ms),
+    }
 }
 
 /// Whether `maintenance_io_concurrency` allows prefetching.
@@ -266,12 +259,40 @@ pub fn join_timeout() -> Option<Duration> {
     seconds(unsafe { sys::replication_join_timeout })
 }
 
-/// `replication_provider`; `None` if it is empty.
+/// Whether a member takes a new copy by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Resync {
+    /// It waits for an administrator.
+    Off,
+    /// It does, unless content of its own would be lost.
+    On,
+    /// It also replaces what it has in a local `postgres` or template.
+    Overwrite,
+}
+
+/// `replication_resync`. Unless that is set, an empty `replication_provider` turns it off.
 #[must_use]
-pub fn provider() -> Option<String> {
-    // SAFETY: see `gcs`.
-    let text = unsafe { text(sys::replication_provider) };
-    (!text.trim().is_empty()).then_some(text)
+pub fn resync() -> Resync {
+    // SAFETY: as in `gcs`.
+    let (value, is_forbidden) = unsafe {
+        let is_set = sys::pgr_shim_is_set(c"replication_resync".as_ptr());
+        let provider = sys::replication_provider;
+        let is_empty = !provider.is_null() && text(provider).trim().is_empty();
+        (sys::replication_resync.cast_unsigned(), is_empty && !is_set)
+    };
+    match value {
+        _ if is_forbidden => Resync::Off,
+        sys::PGR_RESYNC_OFF => Resync::Off,
+        sys::PGR_RESYNC_OVERWRITE => Resync::Overwrite,
+        _ => Resync::On,
+    }
+}
+
+/// Tells the user why a value is refused. Must be called in the check hook of a setting.
+pub fn refuse(detail: &CStr, hint: Option<&CStr>) {
+    let hint = hint.map_or(std::ptr::null(), CStr::as_ptr);
+    // SAFETY: C strings, or null for no hint.
+    unsafe { sys::pgr_shim_guc_refuse(detail.as_ptr(), hint) };
 }
 
 /// `replication_rejoin_interval`; `None` if a member that has failed waits for a restart.
@@ -286,25 +307,11 @@ fn seconds(value: c_int) -> Option<Duration> {
     (value > 0).then(|| Duration::from_secs(u64::from(value.cast_unsigned())))
 }
 
-/// `replication_retry`.
-#[must_use]
-pub fn retries() -> u32 {
-    // SAFETY: as in `gcs`.
-    unsafe { sys::replication_retry }.cast_unsigned()
-}
-
 /// `replication_sequence_range`, if it is set.
 #[must_use]
 pub fn sequence_range() -> Option<u32> {
     // SAFETY: as in `gcs`.
     Some(unsafe { sys::replication_sequence_range }.cast_unsigned()).filter(|range| *range != 0)
-}
-
-/// Whether a group that this server starts locks across members.
-#[must_use]
-pub fn begins_with_locks() -> bool {
-    // SAFETY: as in `gcs`.
-    unsafe { sys::replication_locks }.cast_unsigned() == sys::PGR_LOCKS_GROUP
 }
 
 /// Whether this session asks for the locks of its rows only at COMMIT.
@@ -399,8 +406,6 @@ pub enum Reads {
     Before,
     /// What the member has promised under its read lease.
     Fresh,
-    /// Statements wait as with `Fresh` if the group locks across members, and otherwise not at all.
-    Auto,
 }
 
 /// What `replication_consistency` says about the statements of this session.
@@ -408,9 +413,7 @@ pub enum Reads {
 pub fn reads() -> Reads {
     // SAFETY: as in `gcs`.
     let has = |bit| unsafe { sys::replication_consistency }.cast_unsigned() & bit != 0;
-    if has(sys::PGR_CONSISTENCY_AUTO) {
-        Reads::Auto
-    } else if has(sys::PGR_CONSISTENCY_FRESH) {
+    if has(sys::PGR_CONSISTENCY_FRESH) {
         Reads::Fresh
     } else if has(sys::PGR_CONSISTENCY_BEFORE) {
         Reads::Before
@@ -435,8 +438,7 @@ pub fn check_gcs(value: &str) -> bool {
             let detail = CString::new(wrong.to_string().replace('\0', "?")).unwrap_or_default();
             let hint = CString::new(format!("Write it as in: {}", options::example(value)))
                 .unwrap_or_default();
-            // SAFETY: C strings; called in a check hook.
-            unsafe { sys::pgr_shim_guc_refuse(detail.as_ptr(), hint.as_ptr()) };
+            refuse(&detail, Some(&hint));
             false
         }
     }
@@ -485,20 +487,18 @@ pub fn max_helpers() -> u32 {
     unsafe { sys::replication_max_helpers }.cast_unsigned()
 }
 
-/// Whether `replication_unlogged_tables` is `shared`; `None` for `auto`.
+/// Whether `replication_unlogged_tables` is not `local`.
 #[must_use]
-pub fn shares_unlogged() -> Option<bool> {
+pub fn shares_unlogged() -> bool {
     // SAFETY: a setting, which only this process's main thread writes.
-    let value = unsafe { sys::replication_unlogged_tables }.cast_unsigned();
-    (value != sys::PGR_UNLOGGED_AUTO).then_some(value == sys::PGR_UNLOGGED_SHARED)
+    unsafe { sys::replication_unlogged_tables }.cast_unsigned() != sys::PGR_UNLOGGED_LOCAL
 }
 
-/// Whether `replication_activity` is `group`; `None` for `auto`.
+/// Whether `replication_activity` is not `member`.
 #[must_use]
-pub fn shows_group_activity() -> Option<bool> {
+pub fn shows_group_activity() -> bool {
     // SAFETY: a setting, which only this process's main thread writes.
-    let value = unsafe { sys::replication_activity }.cast_unsigned();
-    (value != sys::PGR_ACTIVITY_AUTO).then_some(value == sys::PGR_ACTIVITY_GROUP)
+    unsafe { sys::replication_activity }.cast_unsigned() != sys::PGR_ACTIVITY_MEMBER
 }
 
 /// `replication_read_lease`; `None` for `auto`.
@@ -542,13 +542,6 @@ pub fn maintains_member_only() -> bool {
 pub fn recovery_target_gid() -> Option<Gid> {
     // SAFETY: as in `gcs`.
     parse_gid(&unsafe { text(sys::recovery_target_gid) }).flatten()
-}
-
-/// `replication_group_xids`; `None` if nobody has set it.
-#[must_use]
-pub fn has_group_xids() -> Option<bool> {
-    // SAFETY: as in `drains`.
-    unsafe { sys::pgr_shim_is_group_xids_set().then_some(sys::replication_group_xids) }
 }
 
 /// `replication_early_xids`.

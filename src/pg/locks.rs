@@ -141,29 +141,3 @@ pub fn release_tag(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // SAFETY: a live tag.
     guard::call0(|e| unsafe { sys::pgr_shim_release_tag(tag, mode, e) })
 }
-
-/// Whether [`hold`] may be called: the process runs a client's statement, and serves cancels.
-#[must_use]
-pub fn may_hold() -> bool {
-    // SAFETY: reads variables of this process.
-    unsafe { sys::pgr_shim_may_time_out() }
-}
-
-/// Locks a relation until the transaction ends at all levels, or [`release_held`] is called.
-/// Returns false if that has taken so long, or a wait has reached `lock_timeout`.
-pub fn hold(relation: u32, mode: c_int, longest: std::time::Duration) -> Result<bool> {
-    let milliseconds = c_int::try_from(longest.as_millis() + 1).unwrap_or(c_int::MAX);
-    // SAFETY: in a transaction.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_hold_relation(relation, mode, milliseconds, out, e)
-    })
-}
-
-/// Takes back [`hold`]. Returns false, and keeps the lock, while the process waits for that
-/// relation.
-pub fn release_held(relation: u32, mode: c_int) -> Result<bool> {
-    // SAFETY: in a transaction.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_release_held_relation(relation, mode, out, e)
-    })
-}

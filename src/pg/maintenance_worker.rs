@@ -9,7 +9,7 @@ use std::ffi::CStr;
 
 const _: () = assert!(MAINTENANCE_WORKERS_MAX == sys::PGR_MAINTENANCE_WORKERS_MAX as usize);
 
-/// The settings of a session that come with each job. Release 0.4.0 sends no others.
+/// The settings of a session that come with each job.
 pub const SETTINGS: [&CStr; 3] = [
     c"lock_timeout",
     c"deadlock_timeout",

@@ -107,20 +107,6 @@ pub fn finish_new(index: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_finish_new(index, e) })
 }
 
-/// An index that members build together, and that is not valid yet. Its `file` and the `xmin` of
-/// its row in `pg_class` change with each build.
-pub type NewIndex = sys::PgrNewIndex;
-
-/// Returns the next index after `after` that members build together. It is called in a
-/// transaction.
-pub fn next_new(after: u32) -> Result<Option<NewIndex>> {
-    // SAFETY: writes to a live local.
-    let next = guard::call(NewIndex::default(), |out, e| unsafe {
-        sys::pgr_shim_next_new(after, out, e)
-    })?;
-    Ok((next.index != 0).then_some(next))
-}
-
 /// Makes an index valid that all members have built. Transactions with an older snapshot don't use
 /// it if it `settles`. Returns false if this member has lost the index meanwhile.
 pub fn make_valid(index: u32, settles: bool) -> Result<bool> {

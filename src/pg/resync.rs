@@ -15,13 +15,6 @@ pub fn restarts_after_crash() -> bool {
     unsafe { sys::pgr_shim_restarts_after_crash() }
 }
 
-/// Whether the configuration sets `replication_provider`, even if to its default.
-#[must_use]
-pub fn is_provider_set() -> bool {
-    // SAFETY: reads a setting that exists.
-    unsafe { sys::pgr_shim_is_provider_set() }
-}
-
 /// Tells all processes in these databases to end.
 pub fn terminate_sessions(mut databases: Vec<u32>) {
     databases.sort_unstable();

@@ -40,17 +40,17 @@ impl Purpose {
 }
 
 impl Settings {
-    /// Those of this session. Earlier releases can't take the `privileged` ones. Custom parameters
-    /// may be secrets, and the group log stores what travels. So they go only where code may read
-    /// them. This session's own work then can't read the others, so all members compute the same.
-    pub fn of_session(privileged: bool, purpose: Purpose) -> Result<Settings> {
+    /// Those of this session. Custom parameters may be secrets, and the group log stores what
+    /// travels. So they go only where code may read them. This session's own work then can't read
+    /// the others, so all members compute the same.
+    pub fn of_session(purpose: Purpose) -> Result<Settings> {
         let (Purpose::Computing(relation) | Purpose::Cleaning(relation)) = purpose;
         let (mut all, custom) = (std::ptr::null_mut(), purpose.runs_foreign_code()?);
         withheld::settle()?;
         let needless = custom.then(|| withheld::needless(relation)).transpose()?;
         let needless = needless.unwrap_or_default();
         // SAFETY: writes to a live local.
-        guard::call0(|e| unsafe { sys::pgr_shim_settings(privileged, custom, &raw mut all, e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_settings(custom, &raw mut all, e) })?;
         let mut settings = Settings::default();
         // SAFETY: the shim returns a list of C strings.
         (unsafe { list::texts(all) }.iter()).for_each(|assignment| settings.add(assignment));

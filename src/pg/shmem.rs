@@ -45,16 +45,13 @@ pub struct Server {
     pub copied_before: AtomicU64,
     /// 1 from the join of a copy until the first helper has heard of it.
     pub is_copied: AtomicU32,
-    /// 1 if the replicated database lacks statistics views that this release has. Set by the first
-    /// helper. Reset by the process that creates them, and by the helper that gets them from there.
-    pub lacks_views: AtomicU32,
-    /// 1 if these views may lack their rows in `pg_init_privs`. That holds up no schema change.
-    pub lacks_initial_privileges: AtomicU32,
-    /// 1 if the replicated database may lack views that wait for a release. That holds up no schema
-    /// change either.
-    pub lacks_newer_views: AtomicU32,
-    /// 1 while the process runs that creates them.
-    pub makes_views: AtomicU32,
+    /// 1 if indexes may have other OIDs on other members. Set by the first helper. Reset by the
+    /// process that completes an upgrade, and by the helper that gets the OIDs from there.
+    pub has_unsettled_indexes: AtomicU32,
+    /// 1 if the replicated databases may lack views or functions of this release.
+    pub lacks_catalogs: AtomicU32,
+    /// 1 while the process runs that completes an upgrade.
+    pub completes_upgrade: AtomicU32,
     /// Collation libraries that the replicated database uses, a bit each; see `member::collations`.
     pub used_collations: AtomicU32,
     /// Those of which another member has another version. Written by the coordinator.

@@ -17,8 +17,7 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// A member's answer about a table that a prepared transaction has locked. Earlier releases
-    /// take it for rows that they don't have.
+    /// A member's answer about a table that a prepared transaction has locked.
     pub const LOCKED: Digest = Digest {
         rows: u64::MAX,
         sum: 0,

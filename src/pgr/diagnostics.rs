@@ -57,7 +57,7 @@ pub fn print(entry: Entry) -> Result<()> {
     Ok(())
 }
 
-/// A section that fails, as on an earlier release, has the error in place of its rows.
+/// A section that fails has the error in place of its rows.
 fn describe(server: &mut Connection, _: &Report) -> Answer<String> {
     let mut text = String::new();
     let mut section = |heading: &str, lines: libpq::Result<Vec<String>>| {

@@ -51,8 +51,8 @@ pub struct Member {
     pub late_fraction: Option<f64>,
 }
 
-/// Text after FROM with a row for each member. With a server of an earlier release, the columns of
-/// health or of leases are NULL.
+/// Text after FROM with a row for each member. Until an upgrade has completed the catalogs, the
+/// columns of health or of leases may be NULL.
 pub fn members_source(server: &mut Connection) -> libpq::Result<String> {
     let exists = "SELECT to_regproc('pg_stat_get_replication_health') IS NOT NULL,
         to_regproc('pg_stat_get_replication_leases') IS NOT NULL";

@@ -10,7 +10,7 @@ pub const PLANNED: Duration = Duration::from_secs(60);
 /// How long they get otherwise. A container is killed ten seconds after its signal.
 const UNPLANNED: Duration = Duration::from_secs(3);
 
-/// The function is missing while a member runs an earlier release.
+/// The function is missing until an upgrade has completed the catalogs.
 const MEMBER: &str = "SELECT state IN ('draining', 'drained'),
         (SELECT setting FROM pg_settings WHERE name = 'replication_pool_timeout'),
         to_regproc('pg_replication_end_sessions') IS NOT NULL

@@ -2,7 +2,7 @@
 //!
 //! Members know a database by a *number*: its OID, which is the same on all of them. The exception
 //! is the *founding* database, with which the group began. Its number is 0, because it has
-//! another OID on a member that came by ACCEPT REPLICATION of an earlier release. `pg_group.state`
+//! another OID on a member that once came by ACCEPT REPLICATION. `pg_group.state`
 //! has that OID, even after a DROP.
 //!
 //! Marks in `pg_shdepend` say which databases belong to the group. So they are as durable as their
@@ -106,7 +106,7 @@ pub fn any() -> Option<u32> {
 /// A replicated database other than `oid`, for work that drops or renames the database `oid`.
 #[must_use]
 pub fn any_but(oid: u32) -> Option<u32> {
-    // Earlier releases expect number 0. The processes of a template are ended for each copy.
+    // The processes of a template are ended for each copy.
     let (founding, [postgres, template]) = (founding(), FOR_MAINTENANCE.map(checksum));
     let rank = |e: &Entry| {
         (
@@ -302,7 +302,7 @@ pub fn add(oid: u32) -> Result<()> {
 
 /// Lets the group replicate new databases, in the current transaction.
 pub fn add_future() -> Result<()> {
-    // Earlier releases look for this mark at the founding database.
+    // A mark goes with its database, so `remove` sets this one again.
     databases::mark(
         if is_usable(0) {
             founding()

@@ -8,7 +8,7 @@ use pgr_core::shmem::clock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Members of the first releases don't tell their clocks.
+/// Members that are away don't tell their clocks.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// This member's time, corrected if the other members' clocks show that it is wrong.

@@ -83,16 +83,6 @@ pub fn check_locks() -> Result<()> {
     Err(refusal("grants no locks", "know what is locked"))
 }
 
-/// Refuses a lock of rows or of a table in a database that has left its group, unless locks were
-/// local. Those never excluded other members.
-pub fn check_data_locks() -> Result<()> {
-    if shmem::lock_state().was_on() {
-        check_locks()
-    } else {
-        Ok(())
-    }
-}
-
 fn refusal(what: &str, lack: &str) -> PgError {
     let group = Left::read(Path::new(shmem::DATA_DIR)).ok().flatten();
     let group = group.map_or_else(String::new, |left| format!(" \"{}\"", left.name));

@@ -151,7 +151,7 @@ pub fn state_at(database: Oid, gid: Gid) -> State {
         name: group.group_name.get(),
         database,
         gid,
-        features: group.features(),
+        level: group.level(),
         has_column_versions: group.has_column_versions(),
     }
 }
@@ -159,6 +159,6 @@ pub fn state_at(database: Oid, gid: Gid) -> State {
 /// Tells all processes which formats the group of a stored state uses.
 pub fn adopt_formats(state: &State) {
     let group = shmem::group();
-    (group.features).store(state.features.into(), Ordering::Relaxed);
+    (group.level).store(state.level.into(), Ordering::Relaxed);
     group.set_column_versions(state.has_column_versions);
 }

@@ -10,7 +10,6 @@ pub mod drain;
 pub mod failover;
 pub mod founding;
 pub mod group_time;
-pub mod lag_bound;
 pub mod launchers;
 pub mod left;
 pub mod log_dir;

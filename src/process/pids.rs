@@ -32,10 +32,7 @@ pub const fn plain(pid: i32) -> i32 {
 /// Whether this session gets group PIDs also for the processes of its own member.
 #[must_use]
 pub fn shows_group() -> bool {
-    databases::has_group()
-        && shmem::group().me().0 != 0
-        && shmem::lock_state().mode().has_group_pids()
-        && !guc::shows_member_pids()
+    databases::has_group() && shmem::group().me().0 != 0 && !guc::shows_member_pids()
 }
 
 /// What this session is told of a process of this server. Other numbers stay as they are.

@@ -1,7 +1,7 @@
 //! Background workers that run on one member at a time (`replication_singleton_workers`).
 //!
 //! Every member starts them. Once they have connected to a replicated database, they wait until
-//! their member is the senior one (`locks/directory.rs`); with earlier defaults, until it leads.
+//! their member is the senior one (`locks/directory.rs`).
 //! When that ends, they are told to end, and the postmaster starts them again, or their launcher
 //! does (`launchers.rs`). Until they have ended, they can't commit (`worker/singleton.rs`).
 //!

@@ -18,7 +18,6 @@ use crate::process::view::others;
 use crate::worker::locks::maintenance_workers;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::job::{Job, Work};
-use pgr_core::mode::Release;
 use std::time::Duration;
 
 /// How long writers queue behind the first request for the table, and behind any.
@@ -28,9 +27,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(30);
 /// Whether this table can get a unique index concurrently without all members. Nobody else can
 /// check the rows that a member has in a local unlogged table.
 pub(super) fn is_tolerated(table: u32) -> Result<bool> {
-    Ok(shmem::lock_state().mode().maintains_all_members()
-        && shmem::group().all_run(Release::V0_5)
-        && relation::persistence_and_kind(table)?.0 == b'p')
+    Ok(relation::persistence_and_kind(table)?.0 == b'p')
 }
 
 /// Who had a new unique index when the session began its own build.

@@ -20,23 +20,22 @@ mod whole_server;
 
 pub use explain::is_explained_only;
 
-use super::{everywhere, index_builds, libraries, maintenance, reindex};
+use super::{everywhere, index_builds, libraries, maintenance};
 use crate::capture::relation::{FIRST_UNPINNED_OID, is_catalog};
 use crate::capture::scope::{self, Scope, check_schema_change};
 use crate::capture::{schema as captured_schema, transaction};
-use crate::commands::{remove_member, set_gcs, set_leader, set_locks, start_stop};
+use crate::commands::{remove_member, set_gcs, set_leader, start_stop};
 use crate::member::subscription;
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::relation::{self, Handle};
-use crate::pg::{backend, local, names, query, shmem, sys, withheld};
+use crate::pg::{backend, local, names, query, sys, withheld};
 use crate::process::{databases, left, membership};
 use crate::worker::locks::locker::{LOCKER, run};
-use crate::worker::{column_versions, consistency, fairness, group_xid, reservation};
-use group_commands::{is_option, names_member, sets_gcs, sets_locks};
+use crate::worker::{column_versions, fragments, group_xid};
+use group_commands::{is_option, names_member, sets_gcs};
 use no_effect::changes_nothing;
 use nodes::{has_option, node, nodes};
 use pgr_core::ids::FIRST_NORMAL_OID;
-use pgr_core::mode::Release;
 use pgr_core::session::locker::state::Asker;
 use pgr_core::shmem::part::Upkeep;
 use std::ffi::{CStr, c_char};
@@ -105,11 +104,10 @@ unsafe extern "C" fn process_utility(
             maintenance::end(outer);
             scope::end();
             in_block::keep_lock(statement, by_itself)?;
-            let settles = !is_concurrent(statement)?;
-            if outer.is_none() {
-                everywhere::end(settles)?;
+            match outer {
+                None => everywhere::end(!is_concurrent(statement)?),
+                Some(_) => Ok(()),
             }
-            reindex::end(by_itself, settles)
         }),
         After::Schema => boundary(|| {
             run(LOCKER.done(Asker::Schema));
@@ -155,9 +153,6 @@ fn utility(
     if let Some((database, number)) = names_member(statement, c"set", c"leader") {
         return set_leader::set(database, number, top_level).map(|()| None);
     }
-    if let Some((database, value)) = sets_locks(statement) {
-        return set_locks::set(database, value.as_deref(), top_level).map(|()| None);
-    }
     if let Some((database, values)) = sets_gcs(statement) {
         return set_gcs::set(database, &values, top_level).map(|()| None);
     }
@@ -180,17 +175,12 @@ fn utility(
         Allowed => Ok(Some(After::Nothing)),
         Apart if is_maintenance(statement) => {
             let by_itself = context == sys::PROCESS_UTILITY_TOPLEVEL && !query::in_block();
-            match (
-                everywhere::begin()? && !clusters_catalog(statement)?,
-                by_itself,
-            ) {
+            let is_everywhere = everywhere::begin()? && !clusters_catalog(statement)?;
+            match (is_everywhere, by_itself) {
                 (false, false) => in_block::begin(statement)?,
-                (false, true) if shmem::group().all_run(Release::V0_2) => {
-                    maintenance::mark_clustered(statement)?
-                }
-                _ => {}
+                (false, true) => maintenance::mark_clustered(statement)?,
+                (true, _) => {}
             }
-            reindex::begin()?;
             let outer = maintenance::begin(upkeep(statement)?)?;
             scope::begin(Scope::Local);
             Ok(Some(After::Maintenance { by_itself, outer }))
@@ -232,11 +222,8 @@ fn utility(
                 subscription::before_drop(drop)?;
             }
             let tables = changed_tables(statement)?;
-            fairness::before_strong_locks(&tables)?;
-            reservation::before_schema_change(&tables, top_level, text)?;
-            // See LOCK TABLE in `verdict`.
-            if reservation::wants() {
-                consistency::before_snapshot()?;
+            if !tables.is_empty() {
+                fragments::before_strong_locks()?;
             }
             drop_leftovers(statement)?;
             // SAFETY: a node begins with its tag.

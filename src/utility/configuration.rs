@@ -17,7 +17,6 @@ use pgr_core::changeset::{Key, LockMode};
 use pgr_core::codec::Codec;
 use pgr_core::datadir::configuration::{Change, File, fits_file, is_own, line_with_file};
 use pgr_core::datadir::typed::as_typed;
-use pgr_core::mode::Release;
 use pgr_core::writeset::key::KEY_CHECK_FROM_LOCK;
 use std::ffi::CStr;
 use std::path::Path;
@@ -84,12 +83,6 @@ fn check_group() -> Result<()> {
     if !shmem::group().is_online() {
         let message = "cannot change the configuration of the replication group now";
         return Err(errors::refused_now(message, shmem::group().state()));
-    }
-    if !shmem::group().all_run(Release::V0_5) {
-        let message = "cannot change the configuration of this replication group yet";
-        return Err(PgError::new("0A000", message)
-            .detail("Some member runs a release that can't, or has not been heard of since this one started.")
-            .hint("Try again when all members run this release."));
     }
     Ok(())
 }

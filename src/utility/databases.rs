@@ -24,7 +24,6 @@ use crate::worker::inquiry::{self, Need, Silence};
 use crate::worker::{barrier, fresh, outcome};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::ids::Gid;
-use pgr_core::mode::Release;
 use pgr_core::shmem::answers::Answer;
 use pgr_core::writeset::database::existence;
 use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
@@ -58,10 +57,7 @@ impl Statement<'_> {
                 Ok(databases::is_whole_server() && !pg::is_local(name)?)
             }
             Statement::Drop(name, _) | Statement::Rename(name, _) => {
-                // Earlier releases can't do without number 0.
-                let can_go =
-                    |oid| databases::number(oid) != 0 || shmem::group().all_run(Release::V0_4);
-                Ok(replicated(name)?.is_some_and(can_go))
+                Ok(replicated(name)?.is_some())
             }
         }
     }
@@ -93,14 +89,11 @@ pub fn run(
     databases::load_for_session()?;
     if let Statement::Create(_, name, _) = statement
         && !databases::is_whole_server()
+        && !transaction::is_read_only()
+        && !pg::is_local(name)?
     {
-        let name = name.to_string_lossy();
-        elog::log(
-            sys::NOTICE,
-            &format!(
-                "database \"{name}\" will not be replicated, because the group does not replicate the whole server"
-            ),
-        );
+        start_stop::not_in_block(top_level, statement.title())?;
+        replicate_new_or_tell(name)?;
     }
     if !databases::are_several() || transaction::is_read_only() {
         return Ok(false);
@@ -145,6 +138,31 @@ pub fn run(
     }
 }
 
+/// Has the group replicate the databases that are created from now on. All members must agree.
+pub fn replicate_new() -> Result<()> {
+    if databases::is_whole_server() {
+        return Ok(());
+    }
+    captured::announce()?;
+    make(&Change::AddFuture {}, captured::now())
+}
+
+/// If a member can never agree to that, tells the client that this new database will be local.
+fn replicate_new_or_tell(name: &CStr) -> Result<()> {
+    match replicate_new() {
+        Err(error) if error.sqlstate() == "0A000" => {
+            let name = name.to_string_lossy();
+            let message = format!(
+                "database \"{name}\" will not be replicated: {}",
+                error.message()
+            );
+            elog::log(sys::WARNING, &message);
+            Ok(())
+        }
+        other => other,
+    }
+}
+
 /// Has the members copy a large template, unless `copies` are of it. Returns whether it has asked
 /// them to.
 fn copy_first(
@@ -181,8 +199,8 @@ fn copy_first(
 
 /// Gives a new database the views that `template0` lacks. It exists by now, whatever happens here.
 fn add_views(database: u32) -> Result<()> {
-    if shmem::group().all_run(Release::CURRENT) {
-        backend::without_cancel(|| databases::visit(Background::ViewMakerForOne, database))?;
+    if !shmem::group().may_have_previous_release() {
+        backend::without_cancel(|| databases::visit(Background::ViewMaker, database))?;
         fresh::spread(shmem::order().shown());
         backend::forget_cancel();
     }
@@ -329,21 +347,9 @@ fn keys(change: &Change, since: Gid) -> Vec<Key> {
             forced_by,
         } => vec![row(*database), exists(*database, 0), role(forced_by)],
         Change::Rename { database, name } => vec![row(*database), named(name)],
-        Change::KeepOne {} => {
-            let flags = |oid| {
-                if databases::number(oid) == 0 {
-                    KEY_LOCK_ONLY
-                } else {
-                    0
-                }
-            };
-            let all = databases::all().into_iter();
-            all.flat_map(|oid| [row(oid), exists(oid, flags(oid))])
-                .chain([row(0)])
-                .collect()
-        }
         Change::Add { .. }
         | Change::AddFuture {}
+        | Change::KeepOne {}
         | Change::Copy { .. }
         | Change::CallOff { .. } => Vec::new(),
     }
@@ -371,7 +377,7 @@ pub(super) fn send_and_await(view: &str, send: impl FnOnce() -> Result<Sent>) ->
         return Err(unknown());
     }
     fresh::spread(gid);
-    // With local locks, a new connection waits for nothing.
+    // With `eventual` reads, a new connection waits for nothing.
     await_others(gid, begun.elapsed());
     backend::forget_cancel();
     transaction::accept_invalidations()

@@ -58,7 +58,7 @@ pub(super) fn begin() -> Result<bool> {
     }
     DELEGATED.set(None);
     BUILT.take();
-    let is_default = shmem::lock_state().mode().maintains_all_members() && !backend::is_helper();
+    let is_default = shmem::lock_state().has_group() && !backend::is_helper();
     let has_group = is_default
         && RequiredState::Online.holds()
         && RequiredState::Granting.holds()

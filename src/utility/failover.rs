@@ -7,7 +7,7 @@ use super::databases::await_others;
 use crate::member::failover::{can_hold, make, send};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
-use crate::pg::{backend, decoding, elog, guc, latch, query, shmem, sys};
+use crate::pg::{backend, decoding, elog, guc, latch, shmem, sys};
 use crate::process::view::others;
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, failover};
@@ -20,7 +20,6 @@ use pgr_core::failover::table_sync::{self, Presence};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::limits::FAILOVER_SLOTS_MAX;
-use pgr_core::mode::Release;
 use pgr_core::shmem::answers::{Answer, Subject};
 use pgr_core::shmem::members::MemberRow;
 use std::cell::Cell;
@@ -54,7 +53,7 @@ fn catch_up() -> Result<()> {
 
 /// Whether the group has failover slots, or may get some.
 fn has_slots() -> bool {
-    failover::is_member() && databases::is_whole_server() && shmem::group().all_run(Release::V0_3)
+    failover::is_member() && databases::is_whole_server()
 }
 
 /// Whether the failover slots of a database belong to the group.
@@ -108,9 +107,7 @@ fn await_free(id: Gid, name: &[u8]) -> Result<Slot> {
 
 /// Whether the permanent logical slots of this session belong to the group, whatever it asks for.
 fn shares_all() -> bool {
-    is_shared(backend::database())
-        && shmem::lock_state().mode().shares_all_slots()
-        && !guc::keeps_slots_on_member()
+    is_shared(backend::database()) && !guc::keeps_slots_on_member()
 }
 
 /// Whether a client's new permanent logical slot fails over although it has not asked for that.
@@ -189,7 +186,6 @@ pub fn announce() -> Result<()> {
 /// the announcement back.
 fn announce_for(local: &LocalSlot, former_lsn: Lsn) -> Result<()> {
     let name = local.name.as_bytes();
-    query::set_may_retry(false);
     ANNOUNCED.set(Some(Gid::ZERO));
     let id = make(vec![Request::Announce {
         name: name.to_vec(),
@@ -366,7 +362,6 @@ pub fn drops(name: &[u8], waits: bool) -> Result<bool> {
         await_keeper(|| Ok(!has_stale_copy(name)))?;
         return Ok(false);
     };
-    query::set_may_retry(false);
     let gid = loop {
         let slot = match await_free(id, name) {
             Err(error) if waits && error.sqlstate() == "55006" => continue,

@@ -1,11 +1,11 @@
 //! The beginning and end of a maintenance command.
 
 use crate::capture::scope::{self, Scope};
-use crate::pg::guard::{Result, boundary, boundary_nofail};
+use crate::pg::guard::{Result, boundary_nofail};
 use crate::pg::{maintenance, sys, transaction};
 use crate::process::channel;
 use pgr_core::shmem::part::Upkeep;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::ffi::c_void;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,8 +13,6 @@ thread_local! {
     static WATCHED: Cell<bool> = const { Cell::new(false) };
     /// The subtransaction in which the outermost command has begun.
     static LEVEL: Cell<u32> = const { Cell::new(0) };
-    /// Ids of the transactions that the last command has committed.
-    static COMMITTED: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Called when a command begins that holds strong locks while it runs. It may use several
@@ -25,7 +23,6 @@ pub fn begin(kind: Upkeep) -> Result<Option<Upkeep>> {
         transaction::on_end(Some(on_xact), Some(on_subxact))?;
         WATCHED.set(true);
     }
-    COMMITTED.take();
     if !channel::in_maintenance() {
         LEVEL.set(transaction::current_subtransaction());
     }
@@ -61,22 +58,9 @@ pub fn end(outer: Option<Upkeep>) {
         .store(outer.map_or(0, |kind| kind as u32), Relaxed);
 }
 
-/// Whether the last command of this session has written a row with this `xmin`.
-pub fn has_written(xmin: u32) -> Result<bool> {
-    let is_current = transaction::has_xid() && transaction::xid()? as u32 == xmin;
-    Ok(is_current || COMMITTED.with_borrow(|ids| ids.contains(&xmin)))
-}
-
 extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
     if event == sys::XACT_EVENT_ABORT {
         boundary_nofail(|| end(None));
-    }
-    if event == sys::XACT_EVENT_PRE_COMMIT && channel::in_maintenance() && transaction::has_xid() {
-        boundary(|| {
-            let id = transaction::xid()? as u32;
-            COMMITTED.with_borrow_mut(|ids| ids.push(id));
-            Ok(())
-        });
     }
 }
 

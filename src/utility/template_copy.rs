@@ -10,7 +10,6 @@ use crate::worker::barrier;
 use crate::worker::inquiry::{self, Poll, Silence};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId};
-use pgr_core::mode::Release;
 use pgr_core::shmem::answers::{Answer, Subject};
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Whether a template of this size is copied ahead.
 #[must_use]
 pub fn is_worthwhile(bytes: u64) -> bool {
-    bytes > LARGE_BYTES && shmem::group().all_run(Release::V0_4)
+    bytes > LARGE_BYTES
 }
 
 /// The copies that a session has asked for. Members remove them when this is dropped, unless

@@ -15,13 +15,12 @@ use crate::capture::{obstacles, transaction};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
 use crate::pg::unlogged::{Digest, Heap, baseline, set_baseline};
-use crate::pg::{catalog, elog, latch, rebuild, shmem, sys};
+use crate::pg::{catalog, elog, latch, rebuild, sys};
 use crate::process::view::others;
 use crate::worker::inquiry::{self, Need, Silence};
 use crate::worker::{detached, errors};
 use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::ids::{MemberId, Oid};
-use pgr_core::mode::Release;
 use pgr_core::shmem::answers::Answer;
 use pgr_core::writeset::key::KEY_CHECK_FROM_LOCK;
 use std::time::Duration;
@@ -62,7 +61,6 @@ pub fn before_rewrite(old: Heap, new: Handle) -> Result<()> {
         is_unlogged(new) && old.digest(0)?.rows > 0
     };
     if others_have_rows && is_unlogged(new) {
-        check_release(oid)?;
         unlogged::record(oid, Vec::new(), RowsSource::Sending(relation::oid(new)));
     }
     Ok(())
@@ -197,7 +195,6 @@ fn ask(table: u32, limit: u64, is_binding: bool) -> Result<Rows> {
     if others().is_empty() {
         return Ok(Vec::new());
     }
-    check_release(table)?;
     let name = relation::name_of(table).unwrap_or_default();
     let what = format!("check the rows of unlogged table \"{name}\"");
     let sent = detached::send_schema(SchemaStep::AskRows {
@@ -225,21 +222,6 @@ fn ask(table: u32, limit: u64, is_binding: bool) -> Result<Rows> {
         ))),
         None => Ok(rows),
     }
-}
-
-fn check_release(table: u32) -> Result<()> {
-    if shmem::group().all_run(Release::V0_3) {
-        return Ok(());
-    }
-    let name = relation::name_of(table).unwrap_or_default();
-    Err(PgError::new(
-        "0A000",
-        format!("cannot make this change to table \"{name}\" now"),
-    )
-    .detail(
-        "Some member of the replication group runs a release that could lose its unlogged rows.",
-    )
-    .hint("Try again when all members run this release."))
 }
 
 fn has_own_rows(table: Handle, member: MemberId) -> PgError {

@@ -71,12 +71,7 @@ pub(super) fn ask_unless(
 ) -> Result<Option<Gid>> {
     let wanted = next_wait();
     let question = question(wanted);
-    let wait = match question {
-        ToCoordinator::Reserve { .. } | ToCoordinator::AwaitFree { .. } => {
-            Wait::on(sys::WAIT_EVENT_REPLICATION_RESERVATION)
-        }
-        _ => Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY),
-    };
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY);
     if !shmem::group().is_online() || gives_up() || !send(question) {
         return Ok(None);
     }

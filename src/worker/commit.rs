@@ -1,13 +1,14 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
 use super::errors::{self, applied_already, busy, closed, serialization};
+use super::locks::commit::LastLocks;
 use super::locks::locker::LOCKER;
 use super::locks::{self as group_locks, refusals};
-use super::outgoing::{self, count_sent, finish, has_group, has_timed_out, header};
+use super::outgoing::{self, Encoded, count_sent, has_group, has_timed_out, header};
 use super::state;
 use super::{
-    abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
-    last_commit, outcome, readers, reservation, retry, sequence, trips,
+    abort_request, barrier, consistency, foreign, fragments, group_xid, large, last_commit,
+    optimistic, outcome, readers, sequence, trips,
 };
 use crate::capture::transaction::{self as captured, Pending};
 use crate::capture::{prepare, serializable};
@@ -19,19 +20,18 @@ use crate::process::channel::{self, set_phase, slot};
 use crate::process::wait::Wait;
 use crate::process::{commit_order, disks, left, singleton, xact_log};
 use pgr_core::certifier::pins::{PinStep, Refusal};
-use pgr_core::changeset::Key;
 use pgr_core::changeset::encode::Relations;
 use pgr_core::changeset::header::{
     FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_PLAIN,
     FLAG_SCHEMA, FLAG_TABLES_COVERED,
 };
+use pgr_core::coordinator::message::enclosure;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
 use pgr_core::locks::directory::Claim;
 use pgr_core::locks::lock_state::End;
 use pgr_core::session::phase::Phase;
 use pgr_core::session::wait_rule::{self, Answer};
-use pgr_core::shmem::Chain;
 use pgr_core::shmem::conflicts::Kind;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use pgr_core::shmem::trips::Purpose;
@@ -132,22 +132,47 @@ pub(super) fn certify(
     let coarse = large::complete(&mut pending)?;
     group_locks::maintenance_workers::check_builds()?;
     let relations = pending.builder.relations();
-    let claim = match claimed {
-        Some(claim) => claim,
-        None => last_locks(&relations, &coarse, || pending.builder.keys())?,
+    // Only a changeset that is judged at its delivery, by itself, can be skipped and sent again.
+    let may_enclose = step_flags == 0
+        && !pending.changes_schema
+        && !pending.builder.has_fragments()
+        && !transaction::is_serializable();
+    let keys = || pending.builder.keys();
+    let mut last = match claimed {
+        Some(claim) => LastLocks {
+            claim,
+            enclosed: Vec::new(),
+        },
+        None => group_locks::commit::before_multicast(&relations, &coarse, keys, may_enclose)?,
     };
     for key in group_locks::turns::last_keys() {
         pending.add_key(key)?;
     }
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
-    let _held = backend::HeldInterrupts::new();
+    let mut _held = backend::HeldInterrupts::new();
     let about_xid = group_xid::message();
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     let flags = step_flags
         | flag(local_effects, FLAG_LOCAL_EFFECTS)
         | flag(about_xid.is_some(), FLAG_GROUP_XID);
-    let sent = multicast(pending, relations, flags, replorigin.as_ref(), claim)?;
-    let Commit { gid, time } = wait_verdict(&sent)?;
+    let (changeset, sent) = encode(pending, relations, flags, replorigin.as_ref())?;
+    let Commit { gid, time } = loop {
+        send(&changeset, &last)?;
+        if let Some(commit) = wait_verdict(&sent)? {
+            break commit;
+        }
+        trips::note(Purpose::Commit, 1, sent.since);
+        // The transaction is open again, and a helper may need it to give way.
+        set_phase(Phase::Open);
+        drop(_held);
+        last = group_locks::commit::after_left_open(&last.enclosed)?;
+        guard::check_interrupts()?;
+        _held = backend::HeldInterrupts::new();
+        check_online()?;
+        if !shmem::group().is_open_in(sent.incarnation) {
+            return Err(errors::locks_lost());
+        }
+    };
     group_xid::passed();
     xact_log::expect(gid, shmem::group().me(), about_xid);
     match slot().late_ticket.swap(0, Ordering::SeqCst) == sent.ticket {
@@ -155,19 +180,18 @@ pub(super) fn certify(
         false => trips::note(Purpose::Commit, 1, sent.since),
     }
     backend::end_transaction_timeout();
-    fairness::won();
-    reservation::used();
+    optimistic::won();
     last_commit::passed(gid);
     slot().gid.store(gid.0, Ordering::SeqCst);
     set_phase(Phase::Certified);
     sequence::certified(gid);
-    if claim.is_some_and(|claim| claim.is_awaited) {
+    if last.claim.is_some_and(|claim| claim.is_awaited) {
         consistency::await_acknowledged(gid);
     }
     if guc::consistent_after() {
         consistency::await_visible_everywhere(gid);
     } else if shmem::reports().pacer.is_on() {
-        consistency::pause_after_commit(sent.since);
+        consistency::pause_after_commit();
     }
     Ok(Certified {
         gid,
@@ -176,21 +200,6 @@ pub(super) fn certify(
         local_effects,
         _held,
     })
-}
-
-/// Takes the locks or the reservation for a changeset with `keys` of these `relations`. For those
-/// in `coarse`, one key stands for all rows.
-fn last_locks(
-    relations: &[u32],
-    coarse: &[u32],
-    keys: impl Fn() -> Vec<Key>,
-) -> Result<Option<Claim>> {
-    let claim =
-        group_locks::commit::before_multicast(relations, coarse, keys, fresh::is_awaited())?;
-    if claim.is_none() {
-        reservation::before_multicast(coarse)?;
-    }
-    Ok(claim)
 }
 
 /// Holds a commit back while this server's disk takes no writes. The changeset is not sent yet, so
@@ -239,25 +248,18 @@ pub(super) struct Sent {
     since: Instant,
 }
 
-fn multicast(
+fn encode(
     pending: Pending,
     relations: Relations,
     mut flags: u16,
     replorigin: Option<&CurrentOrigin>,
-    claim: Option<Claim>,
-) -> Result<Sent> {
-    if !shmem::group().is_online() || !channel::has_coordinator() {
-        return Err(closed());
-    }
+) -> Result<(Encoded, Sent)> {
+    check_online()?;
     if guc::consistent_after() {
         flags |= FLAG_AWAITED;
     }
-    flags |= reservation::changeset_flags();
     if pending.changes_schema {
-        flags |= FLAG_SCHEMA;
-        if shmem::lock_state().mode().trusts_locks_of_schema_changes() {
-            flags |= FLAG_TABLES_COVERED;
-        }
+        flags |= FLAG_SCHEMA | FLAG_TABLES_COVERED;
     } else if serializable::is_plain() {
         flags |= FLAG_PLAIN;
     } else if serializable::may_be_late() {
@@ -279,20 +281,28 @@ fn multicast(
     singleton::check()?;
     group_xid::check()?;
     let (incarnation, xid) = (header.incarnation.0, header.xid);
-    let changeset = finish(pending.builder, header)?;
-    send(changeset, claim)?;
-    count_sent(changeset.len);
-    Ok(Sent {
+    let sent = Sent {
         at: header.commit_ts,
         ticket: channel::ticket(),
         incarnation,
         relations,
         xid,
         since: Instant::now(),
-    })
+    };
+    Ok((Encoded::new(pending.builder, header)?, sent))
 }
 
-fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
+fn check_online() -> Result<()> {
+    match shmem::group().is_online() && channel::has_coordinator() {
+        true => Ok(()),
+        false => Err(closed()),
+    }
+}
+
+fn send(changeset: &Encoded, locks: &LastLocks) -> Result<()> {
+    let (claim, encloses) = (locks.claim, !locks.enclosed.is_empty());
+    let prefix = encloses.then(|| enclosure(locks.enclosed.clone()));
+    let changeset = changeset.store(&prefix.unwrap_or_default())?;
     let pool = shmem::shared().pool();
     // Discard the answers to earlier transactions that gave up waiting.
     while channel::receive().is_some() {}
@@ -304,6 +314,7 @@ fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
         ticket,
         changeset,
         claim,
+        encloses,
     })
     .is_err()
     {
@@ -311,16 +322,19 @@ fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
         pool.free(changeset);
         return Err(busy());
     }
+    count_sent(changeset.len);
     Ok(())
 }
 
-fn wait_verdict(sent: &Sent) -> Result<Commit> {
+/// `None` if the changeset was skipped, because the leader has left its locks open.
+fn wait_verdict(sent: &Sent) -> Result<Option<Commit>> {
     let verdict = outgoing::await_verdict(sent.incarnation, sent.since, || {
         channel::find(|message| match message {
             ToWorker::Pass { ticket, gid, time } if ticket == sent.ticket => {
                 fragments::judged();
-                Some(Ok(Commit { gid, time }))
+                Some(Ok(Some(Commit { gid, time })))
             }
+            ToWorker::AskFirst { ticket } if ticket == sent.ticket => Some(Ok(None)),
             _ => errors::of_verdict(message, sent.ticket)
                 .inspect(|_| note_failure(message))
                 .map(Err),
@@ -339,11 +353,9 @@ fn wait_verdict(sent: &Sent) -> Result<Commit> {
 /// Counts a changeset that has not passed, and prepares the next attempt.
 fn note_failure(verdict: ToWorker) {
     match verdict {
-        ToWorker::Conflict { relation, gid, .. } => {
+        ToWorker::Conflict { relation, .. } | ToWorker::Locked { relation, .. } => {
             failed(relation, Kind::Certification);
-            fairness::lost(relation);
-            fairness::outdated(relation);
-            retry::lost(relation, gid);
+            optimistic::lost();
         }
         // The group still has its fragments, unless they are dropped at the rollback.
         ToWorker::Dependent { relation, .. } => {
@@ -352,11 +364,6 @@ fn note_failure(verdict: ToWorker) {
             // Readers of other members send no hints, and may have searched for other entries.
             let hints = &shmem::sessions().search_hints;
             hints.want(relation, Detail::All, captured::now());
-        }
-        ToWorker::Reserved { relation, .. } => {
-            failed(relation, Kind::Certification);
-            fairness::refused();
-            retry::refused(relation);
         }
         ToWorker::Refused { reason, .. } => match Refusal::from_bits(reason) {
             Refusal::Pinned(relation) => failed(relation, Kind::Certification),
@@ -372,7 +379,6 @@ fn note_failure(verdict: ToWorker) {
 /// Records that the changeset has failed certification.
 fn failed(relation: u32, kind: Kind) {
     shmem::count_conflict(relation, kind);
-    reservation::used();
     fragments::judged();
 }
 

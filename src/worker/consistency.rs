@@ -5,7 +5,7 @@ use super::barrier::{self, ask, await_shown, await_visible_unless, catch_up};
 use super::errors::serialization;
 use super::locks::session;
 use super::state::{self, Answered};
-use super::{abort_request, fairness, fresh, reservation, retry};
+use super::{abort_request, fresh};
 use crate::capture::change;
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{PgError, Result};
@@ -14,7 +14,7 @@ use crate::pg::{backend, elog, news, query, replorigin, shmem, sys, transaction}
 use crate::process::disks::{self, is_stalled};
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{self, Topic, Wait};
-use crate::process::{channel, lag_bound, membership};
+use crate::process::{channel, membership};
 use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::clock;
@@ -47,31 +47,18 @@ pub fn before_snapshot() -> Result<()> {
     if !transaction::has_xid() && change::takes_index_wait() {
         await_index_builds()?;
     }
-    fairness::lock_outdated()?;
-    let reserves = reservation::wants();
     let reads_after = backend::reads_after();
     let reads = fresh::reads();
-    if !(reads != Reads::Eventual || reserves || retry::is_another() || reads_after)
-        || !is_client_of_group()
-    {
+    if !(reads != Reads::Eventual || reads_after) || !is_client_of_group() {
         query::set_waited(true);
         return Ok(());
     }
     session::takes_part();
     channel::attach(false);
-    if let Some(gid) = retry::winner()? {
-        // If the group ends meanwhile, the code below reports it.
-        await_visible_unless(gid, EVENT, || false)?;
-    }
     if reads_after {
         read_after()?;
     }
-    let reserved = if reserves { reservation::ask()? } else { None };
-    if let Some(gid) = reserved {
-        query::set_waited(await_for_statement(gid)?);
-    } else {
-        await_acknowledged_commits(reads)?;
-    }
+    await_acknowledged_commits(reads)?;
     // The transaction has accepted invalidation messages before the wait. PostgreSQL would accept
     // those that have come since only when it takes a new lock.
     transaction::accept_invalidations()
@@ -167,7 +154,7 @@ fn waits_again(reads: Reads) -> bool {
 fn await_acknowledged_commits(reads: Reads) -> Result<()> {
     let news = news::count();
     let gid = match reads {
-        Reads::Eventual | Reads::Auto => return Ok(()),
+        Reads::Eventual => return Ok(()),
         Reads::Before => Some(last_acknowledged()?),
         Reads::Fresh => fresh_from()?,
     };
@@ -292,8 +279,8 @@ pub fn await_acknowledged(gid: Gid) {
 }
 
 /// Makes the session pause after its commit, because a member falls behind.
-pub fn pause_after_commit(began: Instant) {
-    state::completion(|c| c.pauses = Some(began));
+pub fn pause_after_commit() {
+    state::completion(|c| c.pauses = true);
     backend::set_awaits_shown(true);
 }
 
@@ -318,8 +305,8 @@ fn pause(longest: Duration) {
 /// this function raises no error.
 pub fn after_commit() {
     backend::set_awaits_shown(false);
-    if let Some(began) = state::completion(|c| c.pauses.take()) {
-        pause(lag_bound::longest_pause(began.elapsed()));
+    if state::completion(|c| std::mem::take(&mut c.pauses)) {
+        pause(guc::max_lag().unwrap_or_default());
     }
     let gid = state::completion(|c| std::mem::take(&mut c.awaited));
     if fresh::await_commit(state::completion(|c| std::mem::take(&mut c.unacknowledged)))

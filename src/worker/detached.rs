@@ -136,13 +136,14 @@ fn send_claimed(
     let mut builder = ChangesetBuilder::new(Vec::new(), Vec::new());
     add(&mut builder, &header).map_err(|Full| captured::no_memory(builder.total_bytes()))?;
     let incarnation = header.incarnation.0;
-    let changeset = outgoing::finish(builder, header)?;
+    let changeset = outgoing::Encoded::new(builder, header)?.store(&[])?;
     let pool = shmem::shared().pool();
     let changeset = pool.post(changeset);
     if channel::request(ToCoordinator::Multicast {
         ticket,
         changeset,
         claim,
+        encloses: false,
     })
     .is_err()
     {

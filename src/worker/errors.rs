@@ -19,11 +19,10 @@ fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
         "the same data"
     };
     let own = origin.0 == shmem::group().me().0;
-    let have_met = own || shmem::lock_state().is_on();
     could_not_serialize(match own {
         // Two writers of the same row would have met at its lock. So the conflict must be a
         // read/write dependency.
-        _ if transaction::is_serializable() && have_met => DEPENDENCIES,
+        _ if transaction::is_serializable() => DEPENDENCIES,
         true => "concurrent update",
         false => ON_ANOTHER_MEMBER,
     })
@@ -55,12 +54,11 @@ pub(super) fn met_late_writer(relation: u32, gid: Gid) -> PgError {
     ))
 }
 
-/// The error for a change of a relation that another member has reserved. It doesn't count as a
-/// loss in `fairness.rs`, because the session with the reservation has lost more often.
-fn reserved(relation: u32, member: MemberId) -> PgError {
+/// The error of an optimistic transaction that can't have the locks of its rows.
+pub(super) fn locked(relation: u32) -> PgError {
+    let what = described(relation);
     serialization().detail(format!(
-        "{} is reserved by member {member} for another transaction.",
-        capitalized(&described(relation))
+        "A transaction of another member has locked a row of {what}."
     ))
 }
 
@@ -82,7 +80,9 @@ pub(super) fn refused(refusal: Refusal) -> PgError {
     }
 }
 
-fn capitalized(text: &str) -> String {
+/// Makes a sentence of a clause.
+#[must_use]
+pub fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| {
         first.to_uppercase().chain(letters).collect()
@@ -208,11 +208,7 @@ pub(super) fn of_verdict(message: ToWorker, own: u64) -> Option<PgError> {
             gid,
             origin,
         } if ticket == own => lost(relation, gid, origin),
-        ToWorker::Reserved {
-            ticket,
-            relation,
-            member,
-        } if ticket == own => reserved(relation, member),
+        ToWorker::Locked { ticket, relation } if ticket == own => locked(relation),
         ToWorker::Refused { ticket, reason } if ticket == own => {
             refused(Refusal::from_bits(reason))
         }

@@ -8,16 +8,15 @@
 use super::locks::locker::LOCKER;
 use super::locks::{self, ask};
 use super::state;
-use super::{detached, errors, fragments, fresh, group_xid, outgoing, readers};
+use super::{detached, errors, fragments, group_xid, outgoing, readers};
 use crate::capture::transaction::{self as captured, Extent};
 use crate::capture::{prepare, serializable, trigger};
-use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{backend, query, shmem, transaction, two_phase};
+use crate::pg::guard::{self, Result};
+use crate::pg::{backend, transaction, two_phase};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::{left, singleton};
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::locks::directory::Claim;
-use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
 use std::sync::atomic::Ordering;
 
@@ -29,15 +28,6 @@ pub fn before_write(name: &str) -> Result<()> {
         )));
     }
     left::check_writes()?;
-    if !shmem::group().all_run(Release::V0_3) {
-        let message =
-            format!("cannot change foreign table \"{name}\" from a replicated database now");
-        return Err(
-            PgError::new("0A000", message).hint("Try again when all members run this release.")
-        );
-    }
-    // Some wrappers can't roll back.
-    query::set_may_retry(false);
     two_phase::set_writes_foreign(true);
     Ok(())
 }
@@ -63,8 +53,7 @@ pub fn hold() -> Result<()> {
     keys.extend(locks::deferrable_keys());
     keys.extend(group_xid::opened().map(group_xid::key));
     let relations = captured::relations();
-    let claim =
-        locks::commit::before_multicast(&relations, &coarse, || keys.clone(), fresh::is_awaited())?;
+    let claim = locks::commit::before_multicast(&relations, &coarse, || keys.clone(), false)?.claim;
     keys.extend(locks::turns::last_keys());
     // Helpers may need the locks that have no keys.
     prepare::give_back(&relations)?;

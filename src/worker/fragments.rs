@@ -3,7 +3,7 @@
 //! between them.
 
 use super::errors::{closed, fragments_lost};
-use super::outgoing;
+use super::{outgoing, state};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
@@ -125,6 +125,16 @@ pub fn try_send() -> bool {
 pub fn settle() -> Result<()> {
     send()?;
     await_window(|window| window.unordered() == 0)
+}
+
+/// Called before a statement takes strong locks. The first time, it lets the other members finish
+/// the fragments of earlier statements. Otherwise the writers that the locks keep out would wait
+/// for that work, too.
+pub fn before_strong_locks() -> Result<()> {
+    match state::transaction(|t| std::mem::replace(&mut t.has_settled, true)) {
+        true => Ok(()),
+        false => settle(),
+    }
 }
 
 /// Waits until enough of the sent fragments are ordered.

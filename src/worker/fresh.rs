@@ -27,13 +27,9 @@ thread_local! {
 /// What statements of this session wait for now.
 #[must_use]
 pub fn reads() -> Reads {
-    match (guc::reads(), shmem::lock_state().is_on()) {
-        _ if is_repairing() => Reads::Eventual,
-        (Reads::Auto | Reads::Fresh, true) => Reads::Fresh,
-        (Reads::Auto, false) => Reads::Eventual,
-        // Without leases, only a barrier tells what was acknowledged.
-        (Reads::Fresh, false) => Reads::Before,
-        (other, _) => other,
+    match is_repairing() {
+        true => Reads::Eventual,
+        false => guc::reads(),
     }
 }
 
@@ -46,7 +42,7 @@ fn is_cut_off() -> bool {
 /// Whether commits of this session wait until statements on all members see them.
 #[must_use]
 pub fn is_awaited() -> bool {
-    shmem::lock_state().is_on()
+    shmem::lock_state().has_group()
         && backend::is_client()
         && (guc::reads() != Reads::Eventual || guc::consistent_after())
 }
@@ -71,9 +67,9 @@ pub fn refuses_rows() -> bool {
     let is_old = match reads() {
         Reads::Fresh => state::session(|s| s.is_warned),
         Reads::Eventual => !may_see_old_data() && is_cut_off(),
-        Reads::Auto | Reads::Before => false,
+        Reads::Before => false,
     };
-    is_old && shmem::lock_state().mode().refuses_stale_reads() || is_left_behind()
+    is_old && shmem::lock_state().has_group() || is_left_behind()
 }
 
 /// Whether it must not, because its server has left the group.
@@ -150,7 +146,7 @@ pub fn await_invalidations() -> Result<()> {
 }
 
 fn is_acknowledged(gid: Gid) -> bool {
-    shmem::lock_state().acknowledged() >= gid || !shmem::lock_state().is_on()
+    shmem::lock_state().acknowledged() >= gid || !shmem::lock_state().has_group()
 }
 
 /// Waits until statements on all members see the session's commit. Returns false if that can't be

@@ -16,7 +16,6 @@ use crate::process::{channel, membership};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::header::FLAG_GROUP_XID;
 use pgr_core::codec::Codec;
-use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::trips::Purpose;
 use pgr_core::xact_log::entry::State;
@@ -30,33 +29,13 @@ use std::time::{Duration, Instant};
 /// helper may be waiting for it, and the total order for that helper.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The setting `replication_group_xids`, or else the default of the group.
-#[must_use]
-pub fn is_wanted() -> bool {
-    guc::has_group_xids().unwrap_or_else(|| shmem::try_shared().is_some() && is_default())
-}
-
-/// The group's default for `replication_group_xids`. It is read once per transaction, because a
-/// transaction in which it changed would have two ids.
-fn is_default() -> bool {
-    let transaction = transaction::local_id();
-    state::session(|s| {
-        if transaction == 0 || transaction != s.group_xids_default.0 {
-            s.group_xids_default = (transaction, shmem::lock_state().mode().has_group_xids());
-        }
-        s.group_xids_default.1
-    })
-}
-
 /// Whether this session sees group ids, and gives one to its transactions.
 #[must_use]
 pub fn is_on() -> bool {
     shmem::try_shared().is_some()
-        && is_wanted()
         && !backend::is_helper()
         && membership::enabled()
         && membership::is_member()
-        && shmem::group().all_run(Release::V0_4)
 }
 
 fn hold(hold: Hold) {

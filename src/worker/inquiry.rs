@@ -19,9 +19,8 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::time::Duration;
 
-/// The task number for questions that concern neither a slot nor an index. Releases before 0.4.0
-/// file answers under the task number. So it must lie above those of failover slots, and below the
-/// OIDs of indexes, which serve as task numbers, too.
+/// The task number for questions that concern neither a slot nor an index. It lies above those of
+/// failover slots, and below the OIDs of indexes, which serve as task numbers, too.
 pub const TASK: Oid = Oid(FIRST_NORMAL_OID - 1);
 
 /// How long a statement waits for a member that is away, since a lost connection may only need to

@@ -56,7 +56,7 @@ fn opts_out() -> Result<bool> {
 /// session must be visible to other members before this is called. Then, of two sessions that log
 /// in at once, at least one counts the other.
 pub fn check_limits() -> Result<()> {
-    if !shmem::lock_state().mode().limits_connections_of_group() {
+    if !shmem::lock_state().has_group() {
         return Ok(());
     }
     let room = login::room()?;

@@ -8,12 +8,13 @@ use crate::process::channel::set_phase;
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::process::{disks, group_time, membership};
-use pgr_core::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
+use pgr_core::changeset::header::{
+    FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header, HeaderBytes,
+};
 use pgr_core::changeset::sink::Sink;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Incarnation, Oid};
 use pgr_core::limits::{COMPRESSED_FROM_BYTES, POOL_BLOCK_BYTES};
-use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::{Chain, ChainWriter, Class};
 use std::sync::atomic::Ordering;
@@ -49,12 +50,7 @@ pub fn header(mut flags: u16, xid: u64) -> Header {
     if membership::number() != 0 {
         flags |= FLAG_FURTHER;
     }
-    if shmem::group().all_run(Release::V0_4) {
-        flags |= FLAG_STRICT;
-    }
-    if shmem::group().all_run(Release::V0_5) {
-        flags |= FLAG_RISING_TIME;
-    }
+    flags |= FLAG_STRICT | FLAG_RISING_TIME;
     Header {
         flags,
         group: shmem::group().id(),
@@ -68,27 +64,46 @@ pub fn header(mut flags: u16, xid: u64) -> Header {
     }
 }
 
-/// Returns the changeset as one chain of blocks. It may wait for room, and serves no interrupts.
-pub fn finish(builder: ChangesetBuilder, header: Header) -> Result<Chain> {
-    let bytes = builder.total_bytes();
-    if bytes > captured::largest() {
-        return Err(captured::too_large(bytes));
+/// A changeset as bytes.
+pub struct Encoded {
+    head: HeaderBytes,
+    keys: Vec<u8>,
+    entries: Vec<u8>,
+}
+
+impl Encoded {
+    /// Ends a changeset.
+    pub fn new(builder: ChangesetBuilder, header: Header) -> Result<Encoded> {
+        let bytes = builder.total_bytes();
+        if bytes > captured::largest() {
+            return Err(captured::too_large(bytes));
+        }
+        let (head, keys, entries) = if compresses(builder.entries_bytes()) {
+            builder.finish_compressed(header)
+        } else {
+            builder.finish(header)
+        };
+        Ok(Encoded {
+            head,
+            keys,
+            entries,
+        })
     }
-    let (head, keys, entries) = if compresses(builder.entries_bytes()) {
-        builder.finish_compressed(header)
-    } else {
-        builder.finish(header)
-    };
-    let parts = [&head[..], &keys, &entries];
-    if let Some(chain) = chain_of(&parts) {
-        return Ok(chain);
+
+    /// Copies it into one chain of blocks, behind a prefix. It may wait for room, and serves no
+    /// interrupts.
+    pub fn store(&self, prefix: &[u8]) -> Result<Chain> {
+        let parts = [prefix, &self.head, &self.keys, &self.entries];
+        if let Some(chain) = chain_of(&parts) {
+            return Ok(chain);
+        }
+        let wait = room_wait().while_member(RequiredState::Online);
+        let found = wait.at_most(timeout()).find_quietly(|| chain_of(&parts));
+        found.ok_or_else(|| match shmem::group().is_online() {
+            true => errors::busy(),
+            false => errors::closed(),
+        })
     }
-    let wait = room_wait().while_member(RequiredState::Online);
-    let found = wait.at_most(timeout()).find_quietly(|| chain_of(&parts));
-    found.ok_or_else(|| match shmem::group().is_online() {
-        true => errors::busy(),
-        false => errors::closed(),
-    })
 }
 
 /// Copies a message into the pool, or nothing of it if there is no room now.

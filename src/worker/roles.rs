@@ -20,7 +20,6 @@ use pgr_core::codec::Codec;
 use pgr_core::group_state::MemberRole;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid, MemberId};
 use pgr_core::locks::survey::Login;
-use pgr_core::mode::Release;
 use pgr_core::shmem::answers::{Answer, Subject};
 use pgr_core::shmem::clock;
 use pgr_core::shmem::members::MemberRow;
@@ -63,9 +62,6 @@ fn can_answer(member: &MemberRow) -> bool {
 
 /// Called with the roles in rows that were just captured. May wait, and serves interrupts.
 pub fn check(roles: BTreeSet<u32>) -> Result<()> {
-    if !shmem::group().all_run(Release::V0_3) {
-        return Ok(());
-    }
     let (cache, members) = (&shmem::applied().role_oids, view::members());
     for role in roles {
         let is_open = |member: &&MemberRow| match cache.get(key(member.id, role).under(STORED)) {

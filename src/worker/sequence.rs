@@ -98,7 +98,7 @@ pub fn nextval(rel: Handle) -> Result<i64> {
 /// Whether a sequence with this CACHE has a home that hands out its values.
 fn has_home(cache: i64) -> bool {
     cache == 1
-        && shmem::lock_state().is_on()
+        && shmem::lock_state().has_group()
         && guc::sequence_range().is_none()
         && membership::is_member()
 }
@@ -164,10 +164,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
 /// is the last value in the tuple. `None` if the stock does not reach up to that value, or can't be
 /// asked for. The result stays true only while the session has a lock that keeps nextval out.
 pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
-    if !shmem::lock_state().mode().hides_stocked_values()
-        || backend::is_helper()
-        || sequence::is_new(rel)
-    {
+    if !shmem::lock_state().has_group() || backend::is_helper() || sequence::is_new(rel) {
         return Ok(None);
     }
     let oid = relation::oid(rel);

@@ -12,12 +12,11 @@ use crate::capture::message::TAKEOVER;
 use crate::capture::transaction::{self as captured, Pending};
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
-use crate::pg::{replorigin, shmem, sys};
+use crate::pg::{replorigin, sys};
 use crate::process::singleton::{self, Singleton};
 use crate::process::{channel, databases};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::ids::Gid;
-use pgr_core::mode::Release;
 use pgr_core::shmem::ranges::Ranges;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY};
@@ -44,10 +43,7 @@ pub fn take_over(singleton: Singleton) -> Result<Gid> {
     let ticket = with_ranges(Ranges::ticket);
     let sent = detached::send(0, ticket, |builder, _| {
         builder.key(key(singleton, LockMode::Update, KEY_BLIND))?;
-        match shmem::group().all_run(Release::V0_5) {
-            true => builder.message(TAKEOVER, &[]),
-            false => Ok(()),
-        }
+        builder.message(TAKEOVER, &[])
     })?;
     let gid = sent.await_order(sys::WAIT_EVENT_REPLICATION_LEAD)?;
     let gid = gid.ok_or_else(errors::closed)?;

@@ -24,9 +24,8 @@ pub(super) struct Session {
     /// The number of its last transaction that had opened one, and was rolled back before it sent a
     /// changeset.
     pub rolled_back: Option<Number>,
-    /// The local id of the last transaction that has read the group's default for
-    /// `replication_group_xids`, and that default.
-    pub group_xids_default: (u32, bool),
+    /// The number of its transactions that have lost since the last one that has committed changes.
+    pub losses: u32,
     /// The count of news when it has last waited for the group.
     pub fresh_at: u64,
     /// Its last question for what the group has acknowledged.
@@ -75,8 +74,8 @@ pub(super) struct Transaction {
     pub is_decided: bool,
     /// Its local id, if it must abort.
     pub doomed: u32,
-    /// Whether it may have a reservation that no changeset will end.
-    pub has_reservation: bool,
+    /// Whether it has waited for its fragments before it took strong locks.
+    pub has_settled: bool,
     /// Its XID, if the group may have pinned its keys.
     pub pinning: Option<u64>,
     /// Once they are pinned, what the changeset is to say about its locks.
@@ -91,7 +90,7 @@ impl Transaction {
         is_sent: false,
         is_decided: false,
         doomed: 0,
-        has_reservation: false,
+        has_settled: false,
         pinning: None,
         pinned: None,
         restarted: Vec::new(),
@@ -109,8 +108,8 @@ pub(super) struct Completion {
     pub unacknowledged: Gid,
     /// Its GID, if that must become visible on all members.
     pub awaited: Gid,
-    /// If the session must pause, the time at which the commit was sent.
-    pub pauses: Option<Instant>,
+    /// Whether the session must pause.
+    pub pauses: bool,
 }
 
 /// What ends with a message of the client.
@@ -135,7 +134,7 @@ impl State {
             last_group: 0,
             last_gid_text: Vec::new(),
             rolled_back: None,
-            group_xids_default: (0, false),
+            losses: 0,
             fresh_at: 0,
             answered: None,
             is_warned: false,
@@ -155,7 +154,7 @@ impl State {
             replaced: (Gid::ZERO, false),
             unacknowledged: Gid::ZERO,
             awaited: Gid::ZERO,
-            pauses: None,
+            pauses: false,
         },
         message: Message {
             stands_in: false,

@@ -16,7 +16,6 @@ use crate::process::{channel, failover, membership, refused, xact_log};
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::changeset::header::{FLAG_LOCKS_LISTED, FLAG_PINS};
 use pgr_core::changeset::{Key, LockMode};
-use pgr_core::mode::Release;
 use pgr_core::writeset::hash::{Digest, KeyHash, What};
 use pgr_core::writeset::key::KEY_BLIND;
 use std::ffi::CStr;
@@ -31,11 +30,6 @@ pub enum PrepareAction {
     Now(Reserved),
     /// The session rolls the transaction back, and a helper prepares it.
     Replaced,
-}
-
-/// Whether the group prepares the transactions of this session.
-fn is_ordered() -> bool {
-    membership::is_member() && shmem::group().all_run(Release::V0_3)
 }
 
 /// The key by which members apply the changesets about one identifier in their order.
@@ -60,14 +54,13 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
     readers::before_commit()?;
     let advisory = locks::advisory_of_transaction();
     if !outgoing::has_group()?
-        || !is_ordered()
+        || !membership::is_member()
         || replorigin::current()?.is_some()
         || serializable::check_snapshot().is_err()
     {
         if !advisory.is_empty() {
             return Err(refused::prepare_alone("taken an advisory lock"));
         }
-        locks::unasked::release()?;
         return prepare::check_alone().map(|()| PrepareAction::Alone);
     }
     two_phase::check()?;
@@ -85,15 +78,9 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
         return Err(in_use());
     }
     let user = two_phase::user();
-    // Its id must stay open after its turn.
-    let take_id = || group_xid::is_on().then(group_xid::number).transpose();
-    // Nothing would end these before the decision. Writers must not pass during a round trip.
-    if locks::unasked::are_held() {
-        take_id()?;
-        locks::unasked::release()?;
-    }
     let listed = [prepare::list_locks()?, advisory, locks::turns::locks()].concat();
-    take_id()?;
+    // Its id must stay open after its turn.
+    group_xid::is_on().then(group_xid::number).transpose()?;
     let owner = role_names::hold(user)?;
     owner
         .iter()
@@ -111,11 +98,7 @@ pub fn pre_prepare(name: &CStr) -> Result<PrepareAction> {
     captured::add_key(key(name))?;
     captured::add_step(&step)?;
     let pending = captured::take().expect("the step is an entry");
-    let flags = match shmem::group().all_run(Release::V0_5) {
-        true => FLAG_PINS | FLAG_LOCKS_LISTED,
-        false => FLAG_PINS,
-    };
-    let certified = commit::certify(pending, flags, None);
+    let certified = commit::certify(pending, FLAG_PINS | FLAG_LOCKS_LISTED, None);
     let certified = certified.map_err(|error| {
         if error.sqlstate() == "42710" {
             in_use()
@@ -176,7 +159,7 @@ pub fn prepared() {
 /// COMMIT PREPARED or ROLLBACK PREPARED. Returns false if the transaction is this server's alone,
 /// and is left to PostgreSQL.
 pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
-    if !is_ordered() {
+    if !membership::is_member() {
         return Ok(false);
     }
     channel::attach(false);

@@ -6,13 +6,12 @@
 
 use super::errors::serialization;
 use super::state;
-use super::{abort_request, fairness, foreign, preparing, retry};
+use super::{abort_request, foreign, optimistic, preparing};
 use crate::capture::relation::described;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::Cause;
 use crate::pg::{backend, latch, query, shmem, transaction};
 use crate::process::channel::{self, slot};
-use crate::process::wait;
 use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::conflicts::Kind;
@@ -24,28 +23,10 @@ pub fn handle_signal() {
     backend::want_interrupt();
 }
 
-fn give_up_unasked_locks() -> Result<()> {
-    // In a wait of this library, the session may have an open question.
-    match !wait::is_waiting() && channel::phase() == Phase::Open && backend::holds_transaction() {
-        true => fairness::give_up_if_due(),
-        false => Ok(()),
-    }
-}
-
-/// Serves as much of the interrupt as can be done in the middle of a message to the client. The
-/// rest stays pending.
-pub fn serve_in_write() -> Result<()> {
-    match backend::holds_interrupts() {
-        true => Ok(()),
-        false => give_up_unasked_locks(),
-    }
-}
-
 /// Serves the interrupt.
 pub fn serve() -> Result<()> {
     backend::clear_interrupt();
     super::locks::end_if_lost();
-    give_up_unasked_locks()?;
     let id = transaction::local_id();
     if id == 0 || !abort_request::is_made() && doomed() != id {
         return Ok(());
@@ -83,17 +64,10 @@ pub fn serve() -> Result<()> {
         && !backend::is_helper()
         && !for_log
     {
-        if gid == Gid::UNPLACED {
-            fairness::refused();
-        } else {
-            fairness::lost(relation);
+        if gid != Gid::UNPLACED {
+            optimistic::lost();
         }
         shmem::count_conflict(relation, Kind::Victim);
-    }
-    if gid == Gid::UNPLACED {
-        retry::refused(relation);
-    } else if !for_log {
-        retry::lost(relation, gid);
     }
     if backend::is_idle() {
         let detail = describe();

@@ -156,6 +156,6 @@ fn only_upgrades_older_modes_and_measurements_name_earlier_releases() {
     pages(&root.join("docs"), &mut all);
     all.retain(names_one);
     all.sort();
-    let wanted = ["benchmarks.md", "local-locks.md", "upgrades.md"];
+    let wanted = ["benchmarks.md", "upgrades.md"];
     assert_eq!(all, wanted.map(|page| root.join("docs").join(page)));
 }

@@ -130,19 +130,17 @@ fn changesets_go_together_only_with_those_of_their_replication_origin() {
 #[test]
 fn a_busy_row_gets_few_versions_in_one_transaction() {
     let group = group("behind-busy", 3, TABLES);
-    // Rows that were applied together then have one xmin.
-    let mut client = group.client_with(1, "replication_group_xids", "off");
-    behind(&group, || {
+    let mut client = group.client(1);
+    let (transactions, local) = behind(&group, || {
         for i in 1000..1600 {
             let sql = format!("UPDATE t SET n = n + 1 WHERE id = 1; INSERT INTO t VALUES ({i})");
             client.batch_execute(&sql).expect("an update");
         }
     });
-    let sql =
-        "SELECT max(count) FROM (SELECT count(*) FROM t WHERE id >= 1000 GROUP BY xmin::text) s";
-    let most: i64 =
-        query_one(group.member(2).expect("member"), "app", sql).unwrap_or_else(|e| panic!("{e}"));
-    assert!((2..=33).contains(&most), "{most} were applied together");
+    assert!(
+        (transactions / 33..transactions / 2).contains(&local),
+        "{local} of {transactions}"
+    );
     group.assert_identical();
 }
 

@@ -74,7 +74,6 @@ fn the_log_is_as_long_as_it_may_be_whatever_is_in_it() {
     // One that was away for longer takes a new copy, and so does a copy that was not started for as
     // long.
     group.execute(1, "TRUNCATE t");
-    group.name_providers();
     let fourth = group.prepare_join(&mut |_| {}).expect("a copy");
     let third = group.member(3).expect("member");
     third.stop(StopMode::Fast).expect("stop");

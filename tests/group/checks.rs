@@ -17,7 +17,7 @@ const TABLES: &str = "CREATE TYPE colour AS ENUM ('red', 'blue');
     INSERT INTO none DEFAULT VALUES;";
 
 /// Keeps a member with other rows in its failure.
-const NO_COPIES: &str = "replication_provider = ''\n";
+const NO_COPIES: &str = "replication_resync = off\n";
 
 fn checked_group(name: &str) -> TestGroup {
     configured("replication_check_interval = 1s\n", name)

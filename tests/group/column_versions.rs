@@ -87,7 +87,6 @@ fn they_rise_over_members_rollbacks_restarts_and_resyncs() {
     last = change_columns(&mut sessions[1], last);
 
     let third = group.member(3).expect("member");
-    group.name_providers();
     for server in &group.servers {
         server.kill().expect("kill");
     }

@@ -3,7 +3,7 @@
 use postgres::error::SqlState;
 use std::time::Duration;
 use support::storms::{self, Length, Storm};
-use support::{TIMEOUT, TestGroup, group, group_with_local_locks, is_serialization_failure, scale};
+use support::{TIMEOUT, TestGroup, group, group_of_optimists, is_serialization_failure, scale};
 
 const STORM: Duration = Duration::from_secs(6);
 
@@ -93,7 +93,7 @@ fn a_loser_hears_which_relation_and_which_member_won() {
 
 #[test]
 fn every_kind_of_victim_gives_way_while_its_client_is_silent() {
-    let group = group_with_local_locks(
+    let group = group_of_optimists(
         "victims",
         3,
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i; CREATE TABLE c (id int4 PRIMARY KEY);",

@@ -5,7 +5,7 @@ use crate::wire::Answer::Ready;
 use crate::wire::{Session, complete};
 use postgres::Client;
 use postgres::error::SqlState;
-use support::{TestGroup, group, group_with_local_locks};
+use support::{TestGroup, group, group_of_optimists};
 
 const TABLE: &str =
     "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY, v int4);";
@@ -299,7 +299,7 @@ fn a_later_statement_gives_way_to_what_it_waits_for() {
     let init = format!(
         "{TABLE} INSERT INTO t VALUES (1, 0); CREATE TABLE child (id int4 REFERENCES t INITIALLY DEFERRED)"
     );
-    let group = group_with_local_locks("before-blocks", 2, &init);
+    let group = group_of_optimists("before-blocks", 2, &init);
     for (i, last) in ["SELECT", "COMMIT"].into_iter().enumerate() {
         let mut session = client(&group, 2, "before");
         session

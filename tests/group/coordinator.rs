@@ -6,7 +6,7 @@ use local_group::UpOptions;
 use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use std::thread::JoinHandle;
-use support::{Incident, TIMEOUT, TestGroup, group_with, local_locks, options, watch};
+use support::{Incident, TIMEOUT, TestGroup, group_with, options, watch};
 
 /// A session that is in the middle of its COMMIT: what it hears, and what must be true then.
 type Committing = (
@@ -109,12 +109,7 @@ impl Halted {
 
 #[test]
 fn a_session_keeps_its_own_state_when_its_coordinator_ends_during_commit() {
-    keep_state(Halted::new("kept-state", options(3)), false);
-}
-
-#[test]
-fn with_local_locks_it_keeps_its_advisory_locks_too() {
-    keep_state(Halted::new("kept-locks", local_locks(3)), true);
+    keep_state(Halted::new("kept-state", options(3)));
 }
 
 /// The group gives the advisory locks of a lost coordinator to others, so their sessions end.
@@ -123,14 +118,14 @@ fn assert_ended(mut client: postgres::Client) {
     wait_for(TIMEOUT, is_ended).expect("the session ends");
 }
 
-fn keep_state(halted: Halted, keeps_locks: bool) {
+fn keep_state(halted: Halted) {
     let sessions = halted.committing();
     halted.end_coordinator();
     let Halted { group, holder, .. } = halted;
     drop(holder);
     for (session, kept) in sessions {
         let (mut client, outcome) = session.join().expect("session");
-        if kept.contains("advisory") && !keeps_locks {
+        if kept.contains("advisory") {
             assert_ended(client);
             continue;
         }

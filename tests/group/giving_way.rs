@@ -11,7 +11,7 @@ use postgres_protocol::message::frontend;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::thread::JoinHandle;
-use support::{TIMEOUT, TestGroup, group_with_local_locks, is_serialization_failure};
+use support::{TIMEOUT, TestGroup, group_of_optimists, is_serialization_failure};
 
 /// Twenty rows; a table without any; one whose index waits for the advisory lock 77 when
 /// maintenance builds it.
@@ -82,7 +82,7 @@ fn conflicts(group: &TestGroup, number: usize) -> Vec<(Option<String>, [i64; 5])
 
 #[test]
 fn conflicts_are_counted_by_kind_and_relation_where_they_were_lost() {
-    let group = group_with_local_locks("conflicts", 3, TABLES);
+    let group = group_of_optimists("conflicts", 3, TABLES);
     let on = |name: &str, counts| (Some(name.to_owned()), counts);
     assert_eq!(conflicts(&group, 1), []);
 
@@ -145,7 +145,7 @@ fn conflicts_are_counted_by_kind_and_relation_where_they_were_lost() {
 
 #[test]
 fn nothing_that_a_session_does_keeps_it_in_the_way() {
-    let group = group_with_local_locks("giving-way", 3, TABLES);
+    let group = support::group_without_locks("giving-way", 3, TABLES);
     // A handler that catches everything, around the lock and behind it.
     let functions = [
         format!(
@@ -242,7 +242,7 @@ fn nothing_that_a_session_does_keeps_it_in_the_way() {
 
 #[test]
 fn a_copy_that_waits_for_its_client_gives_way() {
-    let group = group_with_local_locks("copy", 3, TABLES);
+    let group = group_of_optimists("copy", 3, TABLES);
     // In a block, for what was done before; and by itself, for its own rows.
     for (begin, elsewhere, end, answer) in [
         (
@@ -309,7 +309,7 @@ fn silent(group: &TestGroup, messages: impl FnOnce(&mut BytesMut)) -> TcpStream 
 
 #[test]
 fn a_session_in_the_middle_of_a_message_is_ended() {
-    let group = group_with_local_locks("ended", 3, TABLES);
+    let group = group_of_optimists("ended", 3, TABLES);
     // Half of a message.
     let mut stream = silent(&group, |bytes| {
         query(&format!("BEGIN; {}", update(1)), bytes);
@@ -334,7 +334,7 @@ fn a_session_in_the_middle_of_a_message_is_ended() {
 
 #[test]
 fn a_session_whose_client_does_not_read_is_ended() {
-    let group = group_with_local_locks("unread", 3, TABLES);
+    let group = group_of_optimists("unread", 3, TABLES);
     // More than the buffers of both sides hold.
     let rows = "SELECT repeat('x', 1000000) FROM t, generate_series(1, 1000)";
     let streams = [
@@ -369,7 +369,7 @@ fn a_session_whose_client_does_not_read_is_ended() {
 
 #[test]
 fn cycles_of_local_sessions_and_helpers_come_apart() {
-    let group = group_with_local_locks("cycles", 3, TABLES);
+    let group = group_of_optimists("cycles", 3, TABLES);
     let hold = |id| {
         let mut client = group.client(1);
         let sql = format!("SET deadlock_timeout = '100ms'; BEGIN; {}", update(id));
@@ -431,7 +431,7 @@ fn cycles_of_local_sessions_and_helpers_come_apart() {
 
 #[test]
 fn maintenance_is_given_time() {
-    let group = group_with_local_locks("maintenance", 3, TABLES);
+    let group = support::group_without_locks("maintenance", 3, TABLES);
     let first = group.member(1).expect("member");
     let set = |delay: &str| {
         group.execute(
@@ -485,7 +485,7 @@ fn maintenance_is_given_time() {
 
 #[test]
 fn what_waits_behind_a_blocked_changeset_is_applied_meanwhile() {
-    let group = group_with_local_locks("handed_on", 3, TABLES);
+    let group = support::group_without_locks("handed_on", 3, TABLES);
     group.execute(1, "ALTER SYSTEM SET replication_max_apply_delay = -1");
     group.execute(1, "SELECT pg_reload_conf()");
     let mut gate = group.client(1);

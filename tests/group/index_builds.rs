@@ -4,10 +4,7 @@ use crate::held::await_waiting;
 use postgres::Client;
 use postgres::error::SqlState;
 use std::sync::atomic::{AtomicBool, Ordering};
-use support::{
-    Stop, TIMEOUT, TestGroup, check_trees, group, group_with, group_with_local_locks,
-    is_serialization_failure, local_locks, until_committed,
-};
+use support::{Stop, TIMEOUT, TestGroup, check_trees, group, until_committed};
 
 /// Whether an index is valid on a member: 1 or 0.
 fn valid(index: &str) -> String {
@@ -263,7 +260,7 @@ fn a_member_may_join_while_an_index_is_built() {
 
 #[test]
 fn a_large_index_does_not_hold_up_the_changes_of_others() {
-    let group = group_with_local_locks(
+    let group = support::group_without_locks(
         "builds-large",
         2,
         // One row a page
@@ -288,76 +285,7 @@ fn a_large_index_does_not_hold_up_the_changes_of_others() {
     group.await_value(second, &next, 1);
     release(&mut holder);
     await_valid(&group, "t_held", 1);
-
-    // Until it has a unique index, a member can't tell whether a row is a duplicate.
-    let mut holder = hold(&group, 2);
-    group.execute(1, "CREATE UNIQUE INDEX t_once ON t (held(id))");
-    group.wait_in_step(TIMEOUT).expect("in step");
-    let mut client = group.client(2);
-    let twice = "INSERT INTO t VALUES (9001, 'again'), (-1, 'other')";
-    let error = client
-        .batch_execute(twice)
-        .expect_err("the index is being built");
-    assert!(is_serialization_failure(&error), "{error:?}");
-    let tried = std::thread::scope(|scope| {
-        let tries = scope.spawn(|| until_committed(&mut client, |t| t.batch_execute(twice)));
-        let waits =
-            "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationIndexBuild'";
-        group.await_value(second, waits, 1);
-        release(&mut holder);
-        tries.join().expect("the session")
-    });
-    let retries = tried.unwrap_or_else(|e| panic!("{e:?}"));
-    assert!(retries < 20, "the client waits: {retries} retries");
-    await_valid(&group, "t_once", 1);
     group.assert_identical();
-}
-
-/// The slot of the process that builds indexes is free only after that process has ended.
-#[test]
-fn an_index_may_come_while_the_builder_of_another_ends() {
-    let mut options = local_locks(2);
-    // The process that compares rows has the other slot.
-    options
-        .configuration
-        .push_str("replication_check_interval = 1s\n");
-    let group = group_with(
-        "builds-follow",
-        options,
-        "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t VALUES (1, 1);",
-    );
-    let (second, point) = (
-        group.member(2).expect("member"),
-        "replication-indexes-built",
-    );
-    let compares =
-        "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'replication comparison'";
-    group.await_value(second, compares, 1);
-    // After a start, builders visit each database. They take turns, so these indexes come last.
-    for _ in 0..3 {
-        group.execute(1, "CREATE INDEX CONCURRENTLY ON t (id)");
-    }
-    let builders =
-        "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'replication index rebuild'";
-    group.await_value(second, builders, 0);
-    let mut control = group.client(2);
-    let attach = format!("SELECT injection_points_attach('{point}', 'wait')");
-    control.batch_execute(&attach).expect("attach");
-    group.execute(1, "CREATE INDEX CONCURRENTLY t_v ON t (v)");
-    let ends = format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{point}'");
-    group.await_value(second, &ends, 1);
-    let mut client = group.client(1);
-    let sql = "CREATE INDEX CONCURRENTLY t_both ON t (v, id)";
-    let creates = std::thread::spawn(move || client.batch_execute(sql));
-    // With a slot that the pool of helpers leaves free, the index is set aside only for a moment.
-    let known = "SELECT count(*) FROM pg_class WHERE relname = 't_both'";
-    group.await_value(second, known, 1);
-    let wake = format!(
-        "SELECT injection_points_detach('{point}'); SELECT injection_points_wakeup('{point}')"
-    );
-    control.batch_execute(&wake).expect("wake");
-    creates.join().expect("the session").expect(sql);
-    await_valid(&group, "t_both", 1);
 }
 
 /// The index is there when the statement begins, and gone when the statement has its lock.

@@ -115,8 +115,8 @@ fn each_load_fails_on_a_serialization_failure_without_a_fault() {
         assert!(verdict.contains("without a fault"), "{verdict}");
     }
 
-    // With local locks, such failures are ordinary.
-    group.use_local_locks();
+    // For optimistic sessions, such failures are ordinary.
+    group.use_optimists();
     group.execute(1, AGAIN);
     assert_eq!(update().expect("a commit"), 1);
 }

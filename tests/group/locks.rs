@@ -1,10 +1,7 @@
 //! LOCK TABLE as a mutual exclusion over all members.
 
 use postgres::{Error, Transaction};
-use support::{
-    TIMEOUT, TestGroup, group_with, group_with_local_locks, local_locks, options, scale,
-    until_committed,
-};
+use support::{TIMEOUT, TestGroup, group_with, options, scale, until_committed};
 
 /// Of each of two sessions a member.
 const TURNS: i32 = 20;
@@ -40,27 +37,25 @@ fn numbers_given_under_a_lock_of_the_table_are_given_once_and_leave_no_gap() {
 }
 
 #[test]
-fn with_local_locks_the_second_holder_of_a_table_tries_again() {
+fn without_locks_the_second_holder_of_a_table_tries_again() {
     give_numbers(true);
 }
 
-fn give_numbers(has_local_locks: bool) {
-    let options = if has_local_locks {
-        local_locks(3)
-    } else {
-        options(3)
-    };
-    let group = group_with(&format!("lock-table-{has_local_locks}"), options,
+fn give_numbers(bypasses_locks: bool) {
+    let group = group_with(&format!("lock-table-{bypasses_locks}"), options(3),
         "CREATE TABLE ticket (n int4 NOT NULL, session int4, turn int4, PRIMARY KEY (session, turn)); INSERT INTO ticket VALUES (0, -1, -1);
          CREATE TABLE mutex (); CREATE TABLE guarded (n int4 NOT NULL, session int4, turn int4, PRIMARY KEY (session, turn)); INSERT INTO guarded VALUES (0, -1, -1);",
     );
+    if bypasses_locks {
+        group.bypass_locks();
+    }
     let take = |lock: &'static str, table: &'static str| {
         let tries = compete(&group, |t, session, turn| {
             t.batch_execute(lock)?;
             let sql = format!("INSERT INTO {table} SELECT max(n) + 1, $1, $2 FROM {table}");
             t.execute(&sql, &[&session, &turn]).map(drop)
         });
-        assert_eq!(tries > 0, has_local_locks, "{lock}: {tries} retries");
+        assert_eq!(tries > 0, bypasses_locks, "{lock}: {tries} retries");
         let wanted = i64::from(6 * TURNS * scale() as i32);
         for member in 1..=3 {
             let server = group.member(member).expect("member");
@@ -80,7 +75,7 @@ fn give_numbers(has_local_locks: bool) {
 /// A lock is refused by no table of the session's own, and is none of the group's there.
 #[test]
 fn locks_of_temporary_and_unlogged_tables_are_of_one_session_and_one_member() {
-    let group = group_with_local_locks(
+    let group = support::group_without_locks(
         "lock-local",
         2,
         "CREATE TABLE t (id int4 PRIMARY KEY); SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE u (a int4);",

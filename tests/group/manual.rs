@@ -203,9 +203,7 @@ fn a_running_group_is_watched_and_changed() {
     for (section, shown) in [
         ("databases: All databases", ""),
         ("databases: Local databases", ""),
-        ("local-locks: Switch the mode", "group"),
         ("locks: Who waits for whom", ""),
-        ("upgrades: Take the new defaults", ""),
         ("../CHANGELOG: Find damage from 0.4.0", ""),
         ("../CHANGELOG: Find damage from 0.3.0", ""),
         ("operations: The leader", ""),

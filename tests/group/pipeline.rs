@@ -4,11 +4,11 @@
 use crate::wire::Answer::{Bound, Closed, Parsed, Ready};
 use crate::wire::{Answer, Session, complete, lost};
 use std::time::Duration;
-use support::{TIMEOUT, TestGroup, group_with_local_locks};
+use support::{TIMEOUT, TestGroup, group_of_optimists};
 
 /// Three members with a table of ten rows.
 pub fn ten_rows(name: &str) -> TestGroup {
-    group_with_local_locks(
+    group_of_optimists(
         name,
         3,
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i;",

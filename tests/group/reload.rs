@@ -5,7 +5,7 @@ use crate::large::{SCHEMA, check, insert, insert_wide, large};
 use crate::streaming::{at_work, await_given_up};
 use postgres::Client;
 use postgres::error::SqlState;
-use support::{TestGroup, group, group_with_local_locks, is_serialization_failure};
+use support::{TestGroup, group, is_serialization_failure};
 
 /// Helpers that have truncated `big`.
 const TRUNCATED: &str = "SELECT count(DISTINCT pid) FROM pg_locks
@@ -109,7 +109,7 @@ fn what_is_truncated_in_a_stream_is_what_is_committed() {
 
 #[test]
 fn a_reload_keeps_no_reader_waiting() {
-    let group = group_with_local_locks("reload-readers", 3, SCHEMA);
+    let group = support::group_without_locks("reload-readers", 3, SCHEMA);
     let mut client = reloading(&group, &reload(30_000), &[2, 3]);
     assert_eq!(count(&mut impatient(&group, 2)), 1000);
     group.await_own(group.member(2).expect("member"), TRUNCATED, 0);
@@ -141,7 +141,7 @@ fn a_reload_keeps_no_reader_waiting() {
 
 #[test]
 fn who_writes_a_table_that_is_being_reloaded_wins() {
-    let group = group_with_local_locks("reload-writers", 3, SCHEMA);
+    let group = support::group_without_locks("reload-writers", 3, SCHEMA);
     let mut client = reloading(&group, &reload(30_000), &[2, 3]);
     impatient(&group, 2)
         .batch_execute("INSERT INTO big VALUES (1, 'won')")

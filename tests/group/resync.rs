@@ -165,12 +165,12 @@ fn a_failed_member_keeps_more_than_its_size_of_what_only_one_server_has() {
     let plain = format!("{TABLES} ALTER TABLE t ALTER v SET STORAGE EXTERNAL");
     let group = group_with("failed-keeps", options, &plain);
     let third = &group.servers[2];
-    set(third, "SET replication_provider = ''");
+    set(third, "SET replication_resync = off");
     set(third, "SET replication_log_keep_size = '64MB'");
     group.declare(3, &[Incident::Failure, Incident::Resync]);
     group.execute(3, FAIL);
     group.execute(1, "INSERT INTO t VALUES (0)");
-    await_failure(third, "replication_provider");
+    await_failure(third, "replication_resync");
     group.servers[1].kill().expect("kill");
     for round in 0..25 {
         let rows = "repeat('x', 200000) FROM generate_series(1, 40) i";
@@ -189,13 +189,13 @@ fn members_that_keep_their_data_vote_and_hold_nobody_back() {
         unreachable!()
     };
     group.local_database(2);
-    set(third, "SET replication_provider = ''");
+    set(third, "SET replication_resync = off");
     for number in [2, 3] {
         group.declare(number, &[Incident::Crash, Incident::Resync]);
     }
     group.execute(1, CRASH);
     await_failure(second, "other databases");
-    await_failure(third, "replication_provider");
+    await_failure(third, "replication_resync");
     let closed = second.connect("app").err().expect("closed").to_string();
     assert!(closed.contains("not open"), "{closed}");
 
@@ -242,7 +242,7 @@ fn members_that_keep_their_data_vote_and_hold_nobody_back() {
     );
     set(third, "SET restart_after_crash = off");
     set(third, "SET replication_rejoin_interval = 0");
-    set(third, "RESET replication_provider");
+    set(third, "RESET replication_resync");
     await_failure(third, "replication_rejoin_interval");
     set(third, "SET replication_rejoin_interval = 1");
     await_failure(third, "could not take a new copy: error triggered");

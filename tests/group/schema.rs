@@ -3,10 +3,7 @@
 use postgres::error::SqlState;
 use postgres::{Client, Error};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use support::{
-    Stop, TIMEOUT, TestGroup, group, group_with_local_locks, is_serialization_failure,
-    until_committed,
-};
+use support::{Stop, TIMEOUT, TestGroup, group, is_serialization_failure, until_committed};
 
 /// Each is run on the next member. What follows sees what came before.
 const CHANGES: &[&str] = &[
@@ -187,7 +184,7 @@ const RACES: &[(&str, &str, Option<[&str; 2]>)] = &[
 
 #[test]
 fn of_two_changes_that_conflict_one_wins() {
-    let group = group_with_local_locks(
+    let group = support::group_without_locks(
         "schema-races",
         2,
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4, w int4); INSERT INTO t VALUES (1, 1); CREATE TABLE child (t int4); CREATE TABLE parent (id int4 PRIMARY KEY);
@@ -539,32 +536,6 @@ fn an_index_is_built_with_the_settings_of_the_session() {
 }
 
 /// An index that only the origin can build does not stop the others.
-#[test]
-fn with_local_locks_an_index_that_a_member_cannot_build_is_built_later() {
-    let group = group_with_local_locks(
-        "schema-unbuilt",
-        2,
-        "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, i FROM generate_series(1, 10) i; SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE factor (n int4);
-         CREATE FUNCTION scaled(int4) RETURNS int4 LANGUAGE plpgsql IMMUTABLE AS $$ DECLARE f int4; BEGIN SELECT n INTO STRICT f FROM public.factor; RETURN $1 * f; END $$;",
-    );
-    group.execute(1, "INSERT INTO factor VALUES (3)");
-    group.execute(
-        1,
-        "CREATE INDEX t_scaled ON t (scaled(v)); CREATE TABLE later (a int4)",
-    );
-    let aside = "SELECT count(*) FROM pg_stat_replication_indexes_aside";
-    let second = group.member(2).expect("member");
-    group.await_value(
-        second,
-        "SELECT count(*) FROM pg_class WHERE relname = 'later'",
-        1,
-    );
-    group.await_value(second, aside, 1);
-    group.execute(2, "INSERT INTO factor VALUES (3)");
-    group.await_value(second, aside, 0);
-    group.assert_identical();
-}
-
 #[test]
 fn a_library_that_a_member_lacks_is_named_before_anything_changes() {
     let group = group("libraries", 3, "");

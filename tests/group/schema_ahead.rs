@@ -4,7 +4,7 @@
 use crate::large::{SCHEMA, check, insert};
 use crate::streaming::at_work;
 use postgres::error::SqlState;
-use support::{group, group_with, is_serialization_failure, local_locks};
+use support::{group, group_with, is_serialization_failure, optimists};
 
 /// An index on it is not built where the stop point is attached.
 const SLOW: &str = "CREATE EXTENSION injection_points;
@@ -14,13 +14,13 @@ const SLOW: &str = "CREATE EXTENSION injection_points;
 #[test]
 fn other_tables_are_written_while_members_build_an_index() {
     // With one apply worker, too.
-    let mut options = local_locks(3);
+    let mut options = optimists(3);
     options
         .configuration
         .push_str("replication_helpers = 1\nlog_lock_waits = on\n");
     let init = format!("{SCHEMA} {}; {SLOW}", insert(1, 30_000));
     let group = group_with("ahead-index", options, &init);
-    // This session loses, for the table is reserved.
+    group.bypass_locks();
     let mut writer = group.client(2);
     writer
         .batch_execute("BEGIN; UPDATE big SET v = 'lost' WHERE id = 1")
@@ -132,16 +132,16 @@ fn a_table_is_written_anew_ahead_of_the_commit() {
 /// Without a place in the order, the index gives way to whoever has one.
 #[test]
 fn an_index_that_is_built_ahead_gives_way() {
-    let mut options = local_locks(3);
+    let mut options = optimists(3);
     // For so long, the index waits for the winner.
     options.configuration.push_str("deadlock_timeout = 1min\n");
     let init = format!("{SCHEMA} {}", insert(1, 30_000));
     let group = group_with("ahead-way", options, &init);
+    group.bypass_locks();
     let mut winner = group.client(2);
     winner
         .batch_execute("BEGIN; UPDATE big SET v = 'won' WHERE id = 1")
         .expect("update");
-    // With one snapshot, the transaction can't reserve the table.
     let mut loser = group.client(1);
     loser
         .batch_execute(

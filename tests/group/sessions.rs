@@ -6,8 +6,8 @@ use local_group::group::query_one;
 use postgres::Client;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use support::{
-    TIMEOUT, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
-    local_locks, options,
+    TIMEOUT, TestGroup, group, group_of_optimists, group_with, is_serialization_failure, optimists,
+    options,
 };
 
 const ROWS: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int4 DEFAULT 0); INSERT INTO t SELECT generate_series(1, 3);";
@@ -28,7 +28,7 @@ fn waits_for_turn(group: &TestGroup, sessions: i64) {
 
 #[test]
 fn after_commit_and_rollback_there_is_no_transaction() {
-    let mut options = local_locks(2);
+    let mut options = optimists(2);
     // Each message that is logged is a place where an abort is noticed.
     options
         .configuration
@@ -72,7 +72,7 @@ fn after_commit_and_rollback_there_is_no_transaction() {
 
 #[test]
 fn a_cursor_that_a_failed_commit_has_held_is_gone() {
-    let group = group_with_local_locks("session-hold", 3, ROWS);
+    let group = group_of_optimists("session-hold", 3, ROWS);
     let server = group.member(1).expect("member");
     let mut client = group.client(1);
     let block = "BEGIN; DECLARE k CURSOR WITH HOLD FOR SELECT id FROM t; UPDATE t SET v = v + 1 WHERE id = 1";

@@ -2,7 +2,7 @@
 
 use crate::large::{SCHEMA, check, insert, insert_wide, large};
 use postgres::Client;
-use support::{TIMEOUT, TestGroup, group, group_with_local_locks, is_serialization_failure};
+use support::{TIMEOUT, TestGroup, group, is_serialization_failure};
 
 /// Helpers that have begun to apply something on `big`.
 const STREAMING: &str = "SELECT count(DISTINCT pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
@@ -52,9 +52,13 @@ pub fn at_work(group: &TestGroup, mode: &str) -> Vec<AtWork> {
 impl AtWork {
     /// Its transaction has committed, and so many rows are from it.
     pub fn await_rows(&self, group: &TestGroup, rows: i64) {
+        group.execute(1, "CREATE EXTENSION IF NOT EXISTS pageinspect");
         group.wait_in_step(TIMEOUT).expect("in step");
-        let mut client = group.client_with(self.number, "replication_group_xids", "off");
-        let sql = "SELECT count(*) FROM big WHERE id > 0 AND xmin::text = $1";
+        let mut client = group.client(self.number);
+        // Only the pages have the XIDs of a member.
+        let sql = "SELECT count(*) FROM big WHERE id > 0 AND ctid::text IN (
+            SELECT format('(%s,%s)', page, lp) FROM generate_series(0, pg_relation_size('big') / 8192 - 1) page,
+                heap_page_items(get_raw_page('big', page)) WHERE t_xmin::text = $1)";
         let found: i64 = client.query_one(sql, &[&self.xid]).expect(sql).get(0);
         assert_eq!(found, rows, "on member {}", self.number);
     }
@@ -82,7 +86,7 @@ fn what_is_streamed_is_what_is_committed() {
 
 #[test]
 fn what_is_streamed_gives_way() {
-    let group = group_with_local_locks("streaming-way", 3, SCHEMA);
+    let group = support::group_without_locks("streaming-way", 3, SCHEMA);
     // To a transaction of its member that changes the same row, and so wins.
     let sql = format!(
         "UPDATE big SET v = 'lost' WHERE id = -1; {}",

@@ -310,7 +310,7 @@ fn a_subscription_gives_way_and_goes_on() {
     // A conflict is no error that disables it.
     let with = "streaming = off, disable_on_error = true";
     let fed = fed("fed-conflicts", with, HOT);
-    fed.group.use_local_locks();
+    fed.group.use_optimists();
     let stop = AtomicBool::new(false);
     let written = AtomicI64::new(0);
     std::thread::scope(|scope| {

@@ -122,7 +122,6 @@ fn each_new_copy_has_a_later_timeline() {
     let second = timeline(server);
     assert_apart(&group);
 
-    group.name_providers();
     server.stop(StopMode::Fast).expect("stop");
     pgr_core::datadir::diverged::write(&server.data, "a test says so").expect("write");
     group.start_quietly(3);

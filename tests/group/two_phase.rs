@@ -279,9 +279,10 @@ fn what_is_not_replicated_is_prepared_as_ever() {
 /// With local locks, the session that changes the schema does not wait for the prepared one.
 #[test]
 fn a_question_about_unlogged_rows_does_not_wait_for_a_prepared_transaction() {
-    let mut options = support::local_locks(2);
+    let mut options = support::optimists(2);
     options.configuration += "max_prepared_transactions = 2\n";
     let group = group_with("prepare-unlogged", options, TABLES);
+    group.bypass_locks();
     let (mut one, mut two) = (group.client(1), group.client(2));
     for sql in ["INSERT INTO u VALUES (1, 0)", "LOCK TABLE u"] {
         run(&mut two, &format!("BEGIN; {sql}; PREPARE TRANSACTION 'x'"));

@@ -8,7 +8,7 @@ use local_group::server::wait_for;
 use nix::sys::signal::{Signal, kill};
 use postgres::Client;
 use postgres::error::SqlState;
-use support::{TIMEOUT, TestGroup, group, group_with_local_locks};
+use support::{TIMEOUT, TestGroup, group};
 
 const TABLES: &str = "CREATE TABLE t (id int4 GENERATED ALWAYS AS IDENTITY PRIMARY KEY, x text); INSERT INTO t (x) SELECT 'x' FROM generate_series(1, 100);
     CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other SELECT i, 'x' FROM generate_series(1, 100) i;
@@ -39,7 +39,7 @@ fn behind(group: &TestGroup, session: &str, first: &str) -> (Client, Result<(), 
 
 #[test]
 fn who_has_only_read_is_in_nobodys_way() {
-    let group = group_with_local_locks("hang", 3, TABLES);
+    let group = support::group_without_locks("hang", 3, TABLES);
     let sessions = [
         "BEGIN; SET application_name = 'x'; SELECT count(*) FROM t; UPDATE other SET v = 'y' WHERE id = 1",
         "BEGIN; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; DECLARE c CURSOR FOR SELECT * FROM t; FETCH 3 FROM c; UPDATE other SET v = 'z' WHERE id = 2",

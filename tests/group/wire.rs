@@ -119,11 +119,6 @@ impl Session {
         self
     }
 
-    pub fn close_portal(&mut self, name: &str) -> &mut Session {
-        frontend::close(b'P', name, &mut self.unsent).expect("Close");
-        self
-    }
-
     /// Parse, Bind and Execute.
     pub fn run(&mut self, sql: &str) -> &mut Session {
         self.parse("", sql).bind("").execute()

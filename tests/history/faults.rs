@@ -4,6 +4,7 @@
 
 use crate::TIMEOUT;
 use crate::level::Isolation;
+use crate::level::Locks;
 use crate::load::Load;
 use crate::members::Group;
 use local_group::group::query_one;
@@ -157,7 +158,7 @@ impl<'a> Faults<'a> {
     /// Fails unless clients use loans, where the level has any.
     fn await_loans(&self) {
         let uses = || support::away::loan_uses(&self.group.servers);
-        if self.load.level().locks() == "group" {
+        if self.load.level().locks == Locks::Wait {
             let before = uses();
             wait_for(TIMEOUT, || (uses() > before).then_some(())).expect("a loan is used");
         }
@@ -176,7 +177,7 @@ impl<'a> Faults<'a> {
                 .sum::<i64>()
         };
         let level = self.load.level();
-        if level.locks() == "group" && level.isolation == Isolation::Serializable {
+        if level.locks == Locks::Wait && level.isolation == Isolation::Serializable {
             let before = trips();
             wait_for(TIMEOUT, || (trips() > before).then_some(())).expect("a late writer passes");
         }

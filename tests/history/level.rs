@@ -27,12 +27,15 @@ pub enum Consistency {
 }
 use Consistency::{Before, BeforeAndAfter, Eventual, Fresh};
 
-/// `replication_locks`.
+/// When sessions lock rows on other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Locks {
     /// The default.
-    Group,
-    Local,
+    Wait,
+    /// `replication_row_locks = commit`.
+    Commit,
+    /// The servers are stock ones, and know no setting of Postgres-R.
+    Never,
 }
 
 /// What transactions of a history ask for.
@@ -44,20 +47,19 @@ pub struct Level {
 }
 
 impl Level {
-    /// A level of a group that locks across members.
+    /// A level whose sessions wait for their locks.
     pub const fn new(isolation: Isolation, consistency: Consistency) -> Level {
         Level {
             isolation,
             consistency,
-            locks: Locks::Group,
+            locks: Locks::Wait,
         }
     }
 
-    /// Members neither lock for each other nor wait for each other's commits. That is also what
-    /// stock servers do, and sessions need no setting for it.
-    pub const fn with_local_locks(isolation: Isolation) -> Level {
+    /// A level whose sessions wait neither for locks nor for the commits of other servers.
+    pub const fn without_waits(isolation: Isolation, locks: Locks) -> Level {
         Level {
-            locks: Locks::Local,
+            locks,
             ..Level::new(isolation, Eventual)
         }
     }
@@ -75,14 +77,6 @@ impl Level {
         }
     }
 
-    /// The group's `replication_locks`.
-    pub fn locks(self) -> &'static str {
-        match self.locks {
-            Locks::Group => "group",
-            Locks::Local => "local",
-        }
-    }
-
     /// Whether a member without a majority serves reads.
     pub fn reads_alone(self) -> bool {
         self.consistency == Eventual
@@ -96,8 +90,14 @@ impl Level {
     /// What a session is opened with, as `psql` takes it from PGOPTIONS.
     pub fn options(self) -> &'static str {
         match self.consistency {
-            Eventual if self.locks == Locks::Group => "-c replication_consistency=eventual",
-            Eventual | Fresh => "",
+            Eventual => match self.locks {
+                Locks::Wait => "-c replication_consistency=eventual",
+                Locks::Commit => {
+                    "-c replication_consistency=eventual -c replication_row_locks=commit"
+                }
+                Locks::Never => "",
+            },
+            Fresh => "",
             Before => "-c replication_consistency=before",
             BeforeAndAfter => "-c replication_consistency=before_and_after",
         }
@@ -120,7 +120,7 @@ impl fmt::Display for Level {
             Serializable => "serializable",
         })?;
         f.write_str(match self.consistency {
-            Eventual if self.locks == Locks::Local => "-local-locks",
+            Eventual if self.locks == Locks::Commit => "-optimistic",
             Eventual => "-eventual",
             Fresh => "-fresh",
             Before => "-before",
@@ -135,8 +135,8 @@ impl FromStr for Level {
         let levels = ISOLATIONS.map(|isolation| {
             [Eventual, Fresh, Before, BeforeAndAfter].map(|c| Level::new(isolation, c))
         });
-        let local = ISOLATIONS.map(Level::with_local_locks);
-        let mut all = levels.into_iter().flatten().chain(local);
+        let optimistic = ISOLATIONS.map(|isolation| Level::without_waits(isolation, Locks::Commit));
+        let mut all = levels.into_iter().flatten().chain(optimistic);
         let named = all.find(|level| level.to_string() == text);
         named.ok_or_else(|| format!("{text} is not a level, as repeatable-read-before is"))
     }
@@ -145,7 +145,7 @@ impl FromStr for Level {
 /// `HISTORY_LEVELS`, or what the short run has time for.
 pub fn chosen() -> Vec<Level> {
     let text = std::env::var("HISTORY_LEVELS").unwrap_or_else(|_| {
-        "serializable-fresh,repeatable-read-fresh,read-committed-fresh,serializable-local-locks"
+        "serializable-fresh,repeatable-read-fresh,read-committed-fresh,repeatable-read-optimistic"
             .into()
     });
     let parse = |name: &str| {

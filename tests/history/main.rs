@@ -116,7 +116,7 @@ fn keeps_promises(name: &str, group: &Group, levels: &[Level], strike: impl Fn(&
     let seed = seed();
     for &level in levels {
         let start = Instant::now();
-        group.reset(level);
+        group.reset();
         let path = file(name, level);
         let load = Load::new(&group.servers, &group.database, level, seed, &path);
         let mut faults = Faults::new(group, &load);
@@ -146,7 +146,7 @@ fn keeps_promises(name: &str, group: &Group, levels: &[Level], strike: impl Fn(&
 #[ignore = "needs stock PostgreSQL: make pg-stock"]
 fn two_servers_with_logical_replication_keep_none_of_them() {
     let seed = seed();
-    for level in ISOLATIONS.map(Level::with_local_locks) {
+    for level in ISOLATIONS.map(|isolation| Level::without_waits(isolation, level::Locks::Never)) {
         let pair = control::Pair::new();
         let path = file("control", level);
         let load = Load::new(&pair.servers, control::DATABASE, level, seed, &path);

@@ -1,6 +1,5 @@
 //! The group whose history is recorded.
 
-use crate::level::Level;
 use crate::{TIMEOUT, reload, sequence};
 use local_group::group::Beginning;
 use local_group::server::StopMode;
@@ -80,16 +79,10 @@ impl Group {
     }
 
     /// No list has an element, and no value of the sequence is given, when a history begins.
-    pub fn reset(&self, level: Level) {
-        let locks = format!(
-            "ALTER DATABASE {} SET replication_locks = '{}'",
-            self.database,
-            level.locks()
-        );
+    pub fn reset(&self) {
         let sql = format!("DELETE FROM list; {}", sequence::RESET);
         self.servers[0]
-            .execute(&self.database, "choosing the locks", &locks)
-            .and_then(|()| self.servers[0].execute(&self.database, "the reset", &sql))
+            .execute(&self.database, "the reset", &sql)
             .and_then(|()| self.wait_in_step(TIMEOUT).map(drop))
             .unwrap_or_else(|e| panic!("{e}"));
     }

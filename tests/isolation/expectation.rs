@@ -13,7 +13,7 @@ pub enum Condition {
     Level(Level),
     /// `rr`: REPEATABLE READ, and what has its snapshots.
     Snapshot,
-    /// `defaults` or `local`: the group's locks, on which the rule of SERIALIZABLE depends.
+    /// `defaults` or `bypassed`: the group's locks, on which the rule of SERIALIZABLE depends.
     Locks(Locks),
     /// All sessions on one member.
     One,

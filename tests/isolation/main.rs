@@ -1,5 +1,5 @@
 //! Isolation levels across members: specifications in `specs`, a job queue and a bank, in one group
-//! of three: first with the defaults, and then with local locks. Speaks TAP. See `README.md`.
+//! of three: first with the defaults, and then without locks. Speaks TAP. See `README.md`.
 
 mod expectation;
 mod members;
@@ -34,8 +34,8 @@ const SHORT_WITH_DEFAULTS: [&str; 8] = [
     "write-skew",
 ];
 
-/// The same with local locks: one for each way in which a transaction loses against another member.
-const SHORT_WITH_LOCAL_LOCKS: [&str; 6] = [
+/// The same without locks: one for each way in which a transaction loses against another member.
+const SHORT_WITHOUT_LOCKS: [&str; 6] = [
     "caught",
     "fk-deferred",
     "lost-update",
@@ -73,7 +73,7 @@ fn rage(group: &support::TestGroup, storm: &dyn Storm) -> Result<usize, String> 
 fn main() {
     let is_wanted = wanted::names();
     let specs = specs();
-    for name in SHORT_WITH_DEFAULTS.iter().chain(&SHORT_WITH_LOCAL_LOCKS) {
+    for name in SHORT_WITH_DEFAULTS.iter().chain(&SHORT_WITHOUT_LOCKS) {
         assert!(specs.iter().any(|s| s.name == *name), "{name} is missing");
     }
     // Not even the empty name is wanted if the command line has any.
@@ -108,15 +108,15 @@ fn main() {
     };
     let mut members = Members::new(&group, Locks::Group);
     for spec in chosen(&SHORT_WITH_DEFAULTS) {
-        if !spec.needs_local_locks {
+        if !spec.bypasses_locks {
             tell(&spec.name, Instant::now(), tester::test(spec, &mut members));
         }
     }
-    group.use_local_locks();
+    group.bypass_locks();
     members.in_step().unwrap_or_else(|e| panic!("{e}"));
-    members = Members::new(&group, Locks::Local);
-    for spec in chosen(&SHORT_WITH_LOCAL_LOCKS) {
-        let name = format!("{} with local locks", spec.name);
+    members = Members::new(&group, Locks::Bypassed);
+    for spec in chosen(&SHORT_WITHOUT_LOCKS) {
+        let name = format!("{} without locks", spec.name);
         tell(&name, Instant::now(), tester::test(spec, &mut members));
     }
     for storm in &storms {

@@ -140,8 +140,8 @@ impl Parser {
         let line = self.line();
         let keyword = self.word("a keyword")?;
         match keyword.as_str() {
-            "locks" if self.words() == ["local"] => self.spec.needs_local_locks = true,
-            "locks" => return Err("only local locks can be asked for".into()),
+            "locks" if self.words() == ["bypassed"] => self.spec.bypasses_locks = true,
+            "locks" => return Err("locks can only be bypassed".into()),
             "levels" => {
                 for word in self.words() {
                     let level = Level::named(&word).ok_or(format!("there is no level {word}"))?;
@@ -263,7 +263,7 @@ impl Parser {
         }
         match word {
             "defaults" => Ok(Condition::Locks(Locks::Group)),
-            "local" => Ok(Condition::Locks(Locks::Local)),
+            "bypassed" => Ok(Condition::Locks(Locks::Bypassed)),
             "one" => Ok(Condition::One),
             "apart" => Ok(Condition::Apart),
             _ => {

@@ -48,7 +48,7 @@ impl Placement {
     pub fn as_judged(&self, locks: Locks) -> Placement {
         match locks {
             Locks::Group => Placement(vec![1; self.0.len()]),
-            Locks::Local => self.clone(),
+            Locks::Bypassed => self.clone(),
         }
     }
 

@@ -32,12 +32,12 @@ impl Level {
     }
 }
 
-/// The group's `replication_locks`.
+/// Whether sessions take the locks of the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Locks {
     /// The default: sessions of all members wait for each other.
     Group,
-    Local,
+    Bypassed,
 }
 
 /// A connection of its own, to the member where a placement puts it.
@@ -92,8 +92,8 @@ pub struct Permutation {
 #[derive(Default, Debug)]
 pub struct Spec {
     pub name: String,
-    /// `locks local`: its lines don't describe a group with the defaults.
-    pub needs_local_locks: bool,
+    /// `locks bypassed`: its lines don't describe a group with the defaults.
+    pub bypasses_locks: bool,
     pub levels: Vec<Level>,
     pub placements: Vec<Placement>,
     pub setup: Vec<String>,

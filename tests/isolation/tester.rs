@@ -63,7 +63,7 @@ fn is_moot(spec: &Spec, line: &Expectation, locks: Locks) -> bool {
     let as_one = spec.placements[0].as_judged(locks);
     match locks {
         Locks::Group => !spec.levels.iter().any(|l| line.applies(*l, &as_one, locks)),
-        Locks::Local => line.conditions.contains(&Condition::Locks(Locks::Group)),
+        Locks::Bypassed => line.conditions.contains(&Condition::Locks(Locks::Group)),
     }
 }
 

@@ -11,7 +11,7 @@ const LAYERS: &[&str] = &[
     "codec",
     "limits",
     "bounds",
-    "mode",
+    "release",
     "group_state",
     "sequence",
     "column_version",
@@ -26,6 +26,7 @@ const LAYERS: &[&str] = &[
     "failover",
     "shmem",
     "session",
+    "past",
     "certifier",
     "coordinator",
     "health",
@@ -39,6 +40,7 @@ const LAYERS: &[&str] = &[
     "member",
     "commands",
     "utility",
+    "upgrade",
     "apply",
     "hooks",
 ];
@@ -125,5 +127,32 @@ fn no_layer_uses_one_above_it() {
         seen > 500,
         "{seen}: the source is not read as it is written"
     );
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn only_two_folders_know_of_the_past() {
+    let source = source();
+    let mut wrong = Vec::new();
+    for path in files(&source) {
+        let name = path.strip_prefix(&source).expect("below it");
+        let is_in = |folders: &[&str]| folders.iter().any(|folder| name.starts_with(folder));
+        if is_test(name) || is_in(&["core/past", "upgrade"]) {
+            continue;
+        }
+        let text = std::fs::read_to_string(&path).expect("UTF-8");
+        if code(&text).contains("past::") && !is_in(&["core/certifier", "core/coordinator"]) {
+            wrong.push(format!("{} uses past", name.display()));
+        }
+        let comments = text
+            .lines()
+            .filter_map(|line| Some(line.split_once("//")?.1));
+        let names_old = |line: &&str| (1..=5).any(|minor| line.contains(&format!(" 0.{minor}.0")));
+        wrong.extend(
+            comments
+                .filter(names_old)
+                .map(|line| format!("{}:{line}", name.display())),
+        );
+    }
     assert!(wrong.is_empty(), "{wrong:#?}");
 }

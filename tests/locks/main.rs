@@ -57,7 +57,10 @@ struct Group {
 impl Group {
     fn run(name: &str, test: impl FnOnce(&mut Group)) {
         let mut group = Group {
-            directory: Directory::switched_on(),
+            directory: Directory {
+                version: 1,
+                ..Directory::default()
+            },
             ..Group::default()
         };
         for at in 0..3 {
@@ -128,8 +131,7 @@ impl Group {
     }
 
     fn order(&mut self, sender: usize, order: Order) {
-        self.directory
-            .apply((id(sender), Incarnation(1)), order, Gid::ZERO);
+        self.directory.apply((id(sender), Incarnation(1)), order);
         for at in 0..3 {
             let directory = self.directory.clone();
             self.turn(at, |manager| manager.follow(directory, Gid::ZERO));

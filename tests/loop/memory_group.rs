@@ -9,7 +9,7 @@ use pgr_core::gcs::egcs::Node;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, MemberId};
-use pgr_core::mode::Release;
+use pgr_core::release;
 use pgr_core::runtime::choice::Choice;
 use pgr_core::runtime::event_loop::{Loop, LoopExit, Parts};
 use pgr_core::runtime::join::{JoinError, join};
@@ -122,10 +122,10 @@ impl MemoryGroup {
             pool: 1,
             backend: self.choice,
             capabilities: Capabilities {
-                features: Release::CURRENT.level(),
+                level: release::CURRENT,
                 changeset_kb: 0,
             },
-            features: u8::MAX,
+            level: release::CURRENT,
             minor: 0,
             role: Default::default(),
             collations: [true; 2],

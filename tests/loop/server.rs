@@ -139,6 +139,7 @@ impl Shared {
         s.next += 1;
         let changeset = s.changeset(ticket, keys, payload, step).into();
         let event = Event::Multicast {
+            encloses: false,
             claim: None,
             worker: WORKER,
             ticket,

@@ -32,8 +32,8 @@ const SCHEMA: &str = "
 /// All statements lock rows in the order of their ids, so there are no deadlocks.
 const BY_INDEX: &str = "SET enable_seqscan = off; SET enable_bitmapscan = off";
 
-/// A session of 0.4.0 stops riding for ever longer while it loses, so clients begin new ones. This
-/// has no factor in common with the number of kinds, so each kind gets to be a session's first.
+/// Clients begin new sessions after so many writes. This has no factor in common with the number of
+/// kinds, so each kind gets to be a session's first.
 const WRITES_OF_SESSION: u32 = 11;
 
 /// Prefixes of the SQLSTATEs of a member that stops, starts, or misses its majority.
@@ -69,16 +69,6 @@ pub struct Write {
 impl Write {
     pub fn kind(self) -> Kind {
         KINDS[self.number as usize % KINDS.len()]
-    }
-
-    /// The write whose mark is in a changeset.
-    pub fn find(changeset: &[u8]) -> Option<Write> {
-        let text = String::from_utf8_lossy(changeset);
-        let (member, rest) = text.split_once(MARK)?.1.split_once(' ')?;
-        Some(Write {
-            member: member.parse().ok()?,
-            number: rest.split_once('.')?.0.parse().ok()?,
-        })
     }
 
     fn rows(self) -> Vec<i32> {
@@ -148,9 +138,6 @@ pub struct Counters {
     failure: OnceLock<String>,
 }
 
-/// How many writes each client had sent at some moment.
-pub struct Sent([u32; 3]);
-
 impl Counters {
     pub fn create(group: &TestGroup) -> Counters {
         group.execute(1, SCHEMA);
@@ -216,17 +203,6 @@ impl Counters {
             });
             went_on.unwrap_or_else(|| panic!("the client of member {member} stands still"));
         }
-    }
-
-    pub fn sent(&self) -> Sent {
-        Sent([1, 2, 3].map(|member| self.writer(member).sent))
-    }
-
-    /// The acknowledged writes that were sent after that moment.
-    pub fn acknowledged_since(&self, moment: &Sent) -> Vec<Write> {
-        let all = (1..=3).flat_map(|member| self.writer(member).acknowledged.clone());
-        all.filter(|write| write.number > moment.0[write.member - 1])
-            .collect()
     }
 
     /// Each member has the counts that the clients know. They must have stopped.

@@ -6,13 +6,11 @@ mod counters;
 mod modes;
 mod planned_upgrade;
 mod relabelled;
-mod skews;
-mod stamps;
 mod upgrade;
 
 use local_group::group::{query_one, reachable_programs};
 use local_group::server::{StopMode, wait_for};
-use local_group::{Account, LocalGroup, network};
+use local_group::{Account, LocalGroup, Server, network};
 use postgres::error::SqlState;
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -36,20 +34,10 @@ struct Release {
     name: &'static str,
     /// Folders of its archive above those of the members.
     depth: u8,
-    /// Its table of acknowledged rows, and that table's column for the writer.
-    acknowledged: (&'static str, &'static str),
-    /// Whether it has the defaults that came with 0.3.0: group locks, all databases, own timelines.
+    /// Whether its group has all databases, and its members have timelines of their own.
     is_whole_server: bool,
-    /// Whether its statements send their locks with their changesets (`stamps.rs`).
-    rides: bool,
-    /// Whether clients without BEGIN wait for each other, and so need no retry (`counters.rs`).
-    never_retries: bool,
-    /// Whether it knows ALTER SYSTEM ... FOR GROUP.
-    configures_group: bool,
     /// Whether it has the database `ids`, with group ids.
     has_group_ids: bool,
-    /// Whether its writers lack keys for some searches of the present release (`skews.rs`).
-    meets_searches: bool,
     /// Schema changes of its objects. One of them creates the table `later`.
     changes: &'static [&'static str],
 }
@@ -57,13 +45,8 @@ struct Release {
 const RELEASE_0_1_0: Release = Release {
     name: "0.1.0",
     depth: 0,
-    acknowledged: ("acknowledged", "who"),
     is_whole_server: false,
-    rides: false,
-    never_retries: false,
-    configures_group: false,
     has_group_ids: false,
-    meets_searches: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
         "ALTER TABLE plain ADD n int4 DEFAULT 7, ALTER price TYPE numeric(12, 3), DROP body",
@@ -79,13 +62,8 @@ const RELEASE_0_1_0: Release = Release {
 const RELEASE_0_2_0: Release = Release {
     name: "0.2.0",
     depth: 1,
-    acknowledged: ("ack", "w"),
     is_whole_server: false,
-    rides: false,
-    never_retries: false,
-    configures_group: false,
     has_group_ids: false,
-    meets_searches: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
         "ALTER TABLE orders ADD n int4 DEFAULT 8, ALTER late TYPE int8, DROP h",
@@ -101,13 +79,8 @@ const RELEASE_0_2_0: Release = Release {
 const RELEASE_0_3_0: Release = Release {
     name: "0.3.0",
     depth: 1,
-    acknowledged: ("written", "writer"),
     is_whole_server: true,
-    rides: false,
-    never_retries: false,
-    configures_group: false,
     has_group_ids: false,
-    meets_searches: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY)",
         "ALTER TABLE pending ADD n int4 DEFAULT 8; CREATE INDEX CONCURRENTLY ON ack (m)",
@@ -117,23 +90,17 @@ const RELEASE_0_3_0: Release = Release {
 
 const RELEASE_0_4_0: Release = Release {
     name: "0.4.0",
-    rides: true,
-    never_retries: true,
     has_group_ids: true,
     ..RELEASE_0_3_0
 };
 
 const RELEASE_0_5_0: Release = Release {
     name: "0.5.0",
-    rides: false,
-    configures_group: true,
-    meets_searches: true,
     ..RELEASE_0_4_0
 };
 
 const RELEASE_0_6_0: Release = Release {
     name: "0.6.0",
-    meets_searches: false,
     ..RELEASE_0_5_0
 };
 
@@ -200,7 +167,85 @@ fn what_each_release_stored_opens_with_one_member_lost() {
             members,
         );
         has_all_rows(&group, release);
+        behaves_as_one_server(&group, members[0], members[1]);
     }
+}
+
+#[test]
+fn an_upgrade_goes_on_after_a_crash_at_each_step() {
+    let release = &RELEASE_0_1_0;
+    let group = unpack(release.name, release.depth, &support::bin_dir());
+    let crash = || {
+        group
+            .running()
+            .for_each(|server| server.kill().expect("kill"))
+    };
+    // Without a partner, a member names the cause and changes nothing.
+    group.start_quietly(1);
+    await_step(&group.servers[0], "stop all members");
+    crash();
+    for is_done in [
+        "SELECT count(*) FROM pg_stat_get_replication_group() WHERE state = 'online'",
+        "SELECT count(*) FROM pg_class WHERE relname = 'pg_stat_replication_leases'",
+        MARKS,
+    ] {
+        (1..=3).for_each(|number| group.start_quietly(number));
+        let sees = |server| query_one::<i64>(server, "app", is_done).is_ok_and(|n| n > 0);
+        wait_for(TIMEOUT, || group.servers.iter().any(sees).then_some(())).expect(is_done);
+        crash();
+    }
+    let group = started(group, &[1, 2, 3]);
+    has_all_rows(&group, release);
+    has_the_defaults(&group);
+    group.assert_identical();
+}
+
+/// Counts the marks by which a group replicates new databases.
+const MARKS: &str = "SELECT count(*) FROM pg_shdepend WHERE deptype = 'w'";
+
+/// Waits until a member refuses clients, and names a step of the upgrade that has these words.
+fn await_step(server: &Server, words: &str) {
+    let failure = "SELECT coalesce(failure, '') FROM pg_stat_get_replication_group()";
+    let says = || query_one::<String>(server, "postgres", failure).ok();
+    wait_for(TIMEOUT, || says().filter(|said| said.contains(words))).expect(words);
+    let refusal = postgres::Client::connect(&server.url("app"), postgres::NoTls);
+    let refusal = refusal.err().expect("it is closed");
+    assert_eq!(refusal.code(), Some(&SqlState::CANNOT_CONNECT_NOW));
+    assert!(format!("{refusal:?}").contains(words), "{refusal:?}");
+}
+
+/// Two members share locks, process ids and transaction ids, and reads are fresh.
+fn behaves_as_one_server(group: &TestGroup, one: usize, other: usize) {
+    let [mut first, mut second] = [one, other].map(|number| group.client(number));
+    let text = |client: &mut postgres::Client, sql: &str| -> String {
+        let row = client.query_one(&format!("SELECT ({sql})::text"), &[]);
+        row.unwrap_or_else(|e| panic!("{sql}: {e:?}")).get(0)
+    };
+    // The schema can't change until the indexes of the first release are settled.
+    let create = || first.batch_execute("CREATE TABLE as_one (n int4)").ok();
+    wait_for(TIMEOUT, create).expect("a schema change");
+    let id = "INSERT INTO as_one VALUES (1) RETURNING pg_current_xact_id()::xid::text";
+    let id: String = first.query_one(id, &[]).expect(id).get(0);
+    assert_eq!(text(&mut second, "SELECT xmin FROM as_one"), id);
+    let lock = "pg_try_advisory_lock(4711)";
+    assert_eq!(
+        [text(&mut first, lock), text(&mut second, lock)],
+        ["true", "false"]
+    );
+    let pid = text(&mut first, "pg_backend_pid()");
+    let listed = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}");
+    assert_eq!(text(&mut second, &listed), "1");
+    text(&mut first, "pg_advisory_unlock(4711)");
+    first.batch_execute("DROP TABLE as_one").expect("drop");
+}
+
+/// A group whose members are all there has what a new one has, without any statement.
+fn has_the_defaults(group: &TestGroup) {
+    behaves_as_one_server(group, 1, 3);
+    group.await_value(&group.servers[1], MARKS, 1);
+    group.execute(2, "CREATE DATABASE everywhere");
+    group.servers[2].connect("everywhere").expect("all have it");
+    group.execute(1, "DROP DATABASE everywhere WITH (FORCE)");
 }
 
 fn whole_server_opens_and_goes_on(release: &Release) {
@@ -254,7 +299,8 @@ fn keeps_group_ids(group: &TestGroup) {
 
 /// What a stored group can do once it has opened.
 fn goes_on(mut group: TestGroup, release: &Release) {
-    has_all_interfaces(&group, release);
+    has_the_defaults(&group);
+    has_all_interfaces(&group);
     changes_its_schema(&group, release);
     group.assert_identical();
     dumps_without_its_views(&group);
@@ -382,11 +428,19 @@ fn refuses_index_oids(group: &TestGroup) {
     assert_eq!(error.code(), Some(&SqlState::RESERVED_NAME));
 }
 
-/// What has gone, with a step in `CHANGELOG.md`.
-const RETIRED: [&str; 1] = ["setting replication_secret_in_backups bool superuser"];
+/// The settings that have gone since the last release, with a step in `CHANGELOG.md`.
+const RETIRED: [&str; 7] = [
+    "setting replication_enable_proxy_commit bool sighup",
+    "setting replication_group_xids bool superuser",
+    "setting replication_insecure_network bool postmaster",
+    "setting replication_locks enum sighup",
+    "setting replication_provider string sighup",
+    "setting replication_retry integer user",
+    "setting replication_secret_in_backups bool superuser",
+];
 
 /// What a program could rely on is still there.
-fn has_all_interfaces(group: &TestGroup, release: &Release) {
+fn has_all_interfaces(group: &TestGroup) {
     let server = group.member(1).expect("member");
     let said = Command::new(folder().join("interfaces"))
         .args([server.bin.as_os_str(), server.port.to_string().as_ref()])
@@ -399,7 +453,7 @@ fn has_all_interfaces(group: &TestGroup, release: &Release) {
     );
     let said = String::from_utf8(said.stdout).expect("UTF-8");
     let present: BTreeSet<&str> = said.lines().collect();
-    let stored = read(&format!("{}.interfaces", release.name));
+    let stored = read("0.6.0.interfaces");
     // A setting that needed a restart may count after a reload, too.
     let at_reload = |line: &str| {
         let setting = line.strip_suffix(" postmaster");
@@ -450,7 +504,7 @@ fn takes_a_timeline_and_keeps_its_backups(group: &TestGroup) {
     };
     server.configure(archive::SETTINGS).expect("configure");
     restart();
-    let own = "CREATE UNLOGGED TABLE own AS SELECT 1; CREATE TABLE steps (n int PRIMARY KEY)";
+    let own = "SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE own AS SELECT 1; CREATE TABLE steps (n int PRIMARY KEY)";
     group.execute(3, own);
     base_backup(server, "old", &[]).expect("a backup");
     group.execute(3, "INSERT INTO steps VALUES (1)");

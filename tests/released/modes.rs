@@ -1,10 +1,10 @@
 //! Groups that release 0.6.0 has left in other modes than its default one. `store-modes` made them.
 
-use super::{started, unpack};
+use super::{behaves_as_one_server, has_the_defaults, started, unpack};
 use local_group::group::query_one;
-use local_group::server::{StopMode, wait_for};
+use local_group::server::StopMode;
 use postgres::error::SqlState;
-use support::{TIMEOUT, TestGroup, assert_refused, bin_dir};
+use support::{TestGroup, assert_refused, bin_dir};
 
 fn open(name: &str, members: &[usize]) -> TestGroup {
     started(unpack(name, 0, &bin_dir()), members)
@@ -25,14 +25,7 @@ fn is_whole_and_takes_writes(group: &TestGroup, members: &[usize]) {
         assert_eq!(number(group, *member, "app", "SELECT v FROM hot"), 150);
     }
     for member in members {
-        let mut client = group.client_with(*member, "replication_consistency", "before");
-        let write = || match client.batch_execute("UPDATE hot SET v = v + 1") {
-            Err(e) if e.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE) => None,
-            outcome => Some(outcome),
-        };
-        wait_for(TIMEOUT, write)
-            .expect("no reservation lasts")
-            .expect("a write");
+        group.execute(*member, "UPDATE hot SET v = v + 1");
     }
     for member in members {
         let (server, wanted) = (&group.servers[member - 1], 150 + members.len() as i64);
@@ -47,6 +40,12 @@ fn a_group_with_local_locks_goes_on_also_without_the_member_that_had_a_reservati
         is_whole_and_takes_writes(&group, members);
         let uncommitted = "SELECT count(*) FROM pg_attribute WHERE attname = 'never'";
         assert_eq!(number(&group, 1, "app", uncommitted), 0);
+        behaves_as_one_server(&group, 1, 3);
+        // The member that was lost comes back into the present mode.
+        if members.len() < 3 {
+            group.start(2);
+        }
+        has_the_defaults(&group);
     }
 }
 
@@ -83,6 +82,25 @@ fn an_accepted_member_keeps_its_group_to_one_database_also_while_it_is_away() {
     group.start(3);
     assert_eq!(update(), Some(SqlState::FEATURE_NOT_SUPPORTED));
     is_whole_and_takes_writes(&group, &[1, 2, 3]);
+    behaves_as_one_server(&group, 2, 3);
+    let create = "CREATE DATABASE mine";
+    let warnings = group.servers[0].notices_of("app", create, create);
+    assert!(
+        warnings
+            .expect(create)
+            .concat()
+            .contains("will not be replicated")
+    );
+    let mut status = std::process::Command::new(bin_dir().join("pgr"));
+    let status = status
+        .args(["status", &group.servers[0].url("app")])
+        .output();
+    let status = status.expect("pgr");
+    let said = String::from_utf8_lossy(&[status.stdout, status.stderr].concat()).into_owned();
+    assert!(
+        !status.status.success() && said.contains("new databases"),
+        "{said}"
+    );
 
     // Roles and settings are the group's, also from a database that is not replicated.
     for (member, sql) in [

@@ -1,10 +1,9 @@
-//! A group of an earlier release is upgraded member by member, while clients write.
+//! A group of the last release is upgraded member by member.
 
 use crate::counters::Counters;
-use crate::skews::{self, Straddlers};
 use crate::{
-    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0,
-    Release, creates_later_views, finishes_what_was_open, keeps_group_ids, open, stamps,
+    RELEASE_0_6_0, await_step, behaves_as_one_server, creates_later_views, finishes_what_was_open,
+    has_the_defaults, keeps_group_ids, open, started, unpack,
 };
 use local_group::Server;
 use local_group::group::{query_one, reachable_programs};
@@ -13,7 +12,7 @@ use postgres::Client;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use support::archive::timeline;
-use support::{Stop, TIMEOUT, TestGroup, bin_dir};
+use support::{Incident, Stop, TIMEOUT, TestGroup, bin_dir, incidents};
 
 const WRITERS: i32 = 3;
 /// Numbers of writers in the table, above those of clients that wrote to the stored group.
@@ -21,13 +20,13 @@ const FIRST_WRITER: i32 = 1000;
 
 /// Writes rows 1, 2, 3… until it is told to stop, each until it is acknowledged, on whichever
 /// member answers.
-fn write(servers: &[Server], table: &str, writer: i32, last: &AtomicI32, stop: &AtomicBool) {
+fn write(servers: &[Server], writer: i32, last: &AtomicI32, stop: &AtomicBool) {
     let (mut next, mut client) = (writer as usize, None::<Client>);
     while !stop.load(Ordering::Relaxed) {
         let n = last.load(Ordering::Relaxed) + 1;
         // A lost connection doesn't say whether the row was committed.
         let insert = format!(
-            "INSERT INTO {table} VALUES ({}, {n}) ON CONFLICT DO NOTHING",
+            "INSERT INTO written VALUES ({}, {n}) ON CONFLICT DO NOTHING",
             FIRST_WRITER + writer
         );
         let written = wait_for(TIMEOUT, || {
@@ -55,50 +54,8 @@ fn all_go_on(last: &[AtomicI32]) {
     }
 }
 
-#[test]
-#[ignore = "scripts/build-release makes the programs that it needs"]
-fn a_group_of_0_1_0_is_upgraded_under_load() {
-    is_upgraded_under_load(&RELEASE_0_1_0);
-}
-
-#[test]
-#[ignore = "scripts/build-release makes the programs that it needs"]
-fn a_group_of_0_2_0_is_upgraded_under_load() {
-    is_upgraded_under_load(&RELEASE_0_2_0);
-}
-
-#[test]
-#[ignore = "scripts/build-release makes the programs that it needs"]
-fn a_group_of_0_3_0_is_upgraded_under_load() {
-    is_upgraded_under_load(&RELEASE_0_3_0);
-}
-
-#[test]
-#[ignore = "scripts/build-release makes the programs that it needs"]
-fn a_group_of_0_4_0_is_upgraded_under_load() {
-    is_upgraded_under_load(&RELEASE_0_4_0);
-}
-
-#[test]
-#[ignore = "scripts/build-release makes the programs that it needs"]
-fn a_group_of_0_5_0_is_upgraded_under_load() {
-    is_upgraded_under_load(&RELEASE_0_5_0);
-}
-
-#[test]
-#[ignore = "scripts/build-release makes the programs that it needs"]
-fn a_group_of_0_6_0_is_upgraded_under_load() {
-    is_upgraded_under_load(&RELEASE_0_6_0);
-}
-
-/// With members of both releases, the group's settings change only if the earlier one knows them.
-fn configures_or_refuses(group: &TestGroup, release: &Release) {
-    let sql = "ALTER SYSTEM SET work_mem = '6MB' FOR GROUP";
-    if !release.configures_group {
-        let why = support::assert_refused(&mut group.client(1), sql);
-        return assert!(why.contains("runs a release that can't"), "{why}");
-    }
-    group.execute(1, sql);
+fn configures(group: &TestGroup) {
+    group.execute(1, "ALTER SYSTEM SET work_mem = '6MB' FOR GROUP");
     let has_it = "SELECT count(*) FROM pg_settings WHERE name = 'work_mem' AND setting = '6144'";
     (group.servers.iter()).for_each(|server| group.await_value(server, has_it, 1));
 }
@@ -119,6 +76,11 @@ fn members_work_together(group: &TestGroup) {
         ] {
             other.batch_execute(sql).expect(sql);
         }
+        // A member of the last release can't read a changeset that encloses its locks.
+        (group
+            .optimist(number)
+            .batch_execute("UPDATE cache SET v = v"))
+        .expect("no rival");
         let role = format!(
             "SELECT max(usename::text) FROM pg_stat_activity WHERE application_name = 'm{number}'"
         );
@@ -146,120 +108,112 @@ pub fn new_programs(group: &TestGroup) -> PathBuf {
     new.unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn is_upgraded_under_load(release: &Release) {
-    let (table, who) = release.acknowledged;
-    let mut group = open(release, &old_programs());
-    if release.is_whole_server {
-        group.execute(
-            1,
-            "CREATE TABLE written (writer int4, n int4, PRIMARY KEY (writer, n))",
-        );
-    }
-    if release.meets_searches {
-        skews::create(&group);
-    }
-    let mut straddlers = None;
+const LOCAL_LOCKS: &str = "0.6.0-local-locks";
+const UPDATE: &str = "ALTER SYSTEM UPDATE REPLICATION";
+
+#[test]
+#[ignore = "scripts/build-release makes the programs that it needs"]
+fn a_group_of_0_6_0_is_upgraded_under_load() {
+    let mut group = open(&RELEASE_0_6_0, &old_programs());
+    group.execute(
+        1,
+        "CREATE TABLE written (writer int4, n int4, PRIMARY KEY (writer, n))",
+    );
     let servers = group.servers.clone();
     let new = new_programs(&group);
     let last: Vec<AtomicI32> = (0..WRITERS).map(|_| AtomicI32::new(0)).collect();
     let stop = AtomicBool::new(false);
-    let counters = release.never_retries.then(|| Counters::create(&group));
+    let counters = Counters::create(&group);
     let timelines = Vec::from_iter(servers.iter().map(timeline));
     let go_on = |group: &TestGroup| {
         all_go_on(&last);
-        counters.iter().for_each(|counters| counters.go_on(group));
+        counters.go_on(group);
     };
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
-        let (servers, stop) = (&servers, &stop);
+        let (servers, stop, counters) = (&servers, &stop, &counters);
         for (writer, last) in (0..).zip(&last) {
-            scope.spawn(move || write(servers, table, writer, last, stop));
+            scope.spawn(move || write(servers, writer, last, stop));
         }
-        if let Some(counters) = &counters {
-            for server in servers {
-                scope.spawn(move || counters.write(server, stop));
-            }
+        for server in servers {
+            scope.spawn(move || counters.write(server, stop));
         }
         go_on(&group);
-        for number in 1..=servers.len() {
-            let member = &servers[number - 1];
-            member
-                .stop(StopMode::Fast)
-                .unwrap_or_else(|e| panic!("{e}"));
+        for (at, member) in servers.iter().enumerate() {
+            member.stop(StopMode::Fast).expect("stop");
             // There is no outage: nobody waits for the member's return.
             go_on(&group);
-            group.servers[number - 1].bin.clone_from(&new);
-            group.start(number);
+            group.servers[at].bin.clone_from(&new);
+            group.start(member.number);
             go_on(&group);
-            if number == 1 {
-                configures_or_refuses(&group, release);
+            if at == 0 {
+                configures(&group);
             }
-            if let Some(counters) = counters
-                .as_ref()
-                .filter(|_| release.rides && number == stamps::NEW)
-            {
-                stamps::riders_meet_both_releases(&group, counters);
-            }
-            if release.is_whole_server {
-                members_work_together(&group);
-            }
-            if release.meets_searches && number < servers.len() {
-                let old = number + 1;
-                skews::second_fails(&group, number, old);
-                if old == servers.len() {
-                    straddlers = Some(Straddlers::begin(&group, old));
-                }
-            }
+            members_work_together(&group);
         }
     });
-    // Until then, the indexes of 0.1.0 have other OIDs on each member.
     creates_later_views(&group);
     group.assert_identical();
     // A member with other verdicts would have healed itself by a copy, which takes a new timeline.
     assert_eq!(Vec::from_iter(servers.iter().map(timeline)), timelines);
-    if let Some(counters) = &counters {
-        counters.assert_exact(&group);
-    }
-    if release.has_group_ids {
-        keeps_group_ids(&group);
-    }
+    counters.assert_exact(&group);
+    keeps_group_ids(&group);
     for server in &group.servers {
-        for (writer, last) in last.iter().enumerate() {
-            let sql = format!(
-                "SELECT count(*) FROM {table} WHERE {who} = {}",
-                FIRST_WRITER + writer as i32
-            );
+        for (writer, last) in (FIRST_WRITER..).zip(&last) {
+            let sql = format!("SELECT count(*) FROM written WHERE writer = {writer}");
             let rows: i64 = query_one(server, "app", &sql).unwrap_or_else(|e| panic!("{e}"));
             assert_eq!(rows, i64::from(last.load(Ordering::Relaxed)));
         }
     }
-    // Schema changes work from now on, which 0.1.0 lacked.
-    let created = wait_for(TIMEOUT, || {
-        let create = "CREATE TABLE IF NOT EXISTS later (id int4 PRIMARY KEY)";
-        group.client(2).batch_execute(create).ok()
-    });
-    created.expect("schema changes once the group has settled");
-    let locks = || query_one::<String>(&group.servers[2], "app", "SHOW replication_locks");
-    if release.is_whole_server {
-        finishes_what_was_open(&group);
-    } else {
-        assert_eq!(locks().expect("the setting"), "local");
-    }
-    group.execute(1, "ALTER SYSTEM UPDATE REPLICATION");
-    if let Some(straddlers) = straddlers {
-        straddlers.finish(&group);
-    }
-    group.execute(1, "ALTER SYSTEM SET work_mem = '5MB' FOR GROUP");
-    let applied = "SELECT count(*) FROM pg_replication_settings WHERE status = 'applied'";
-    group.await_value(&group.servers[2], applied, 1);
-    group.execute(2, "CREATE DATABASE updated");
-    group.servers[2]
-        .connect("updated")
-        .expect("all members have it");
-    assert_eq!(locks().expect("the setting"), "group");
-    let mut holder = group.client(2);
-    (holder.batch_execute("SELECT pg_advisory_lock(1)")).expect("a free lock");
-    let is_free = query_one::<bool>(&group.servers[2], "app", "SELECT pg_try_advisory_lock(1)");
-    assert!(!is_free.expect("an answer"));
+    finishes_what_was_open(&group);
+    has_the_defaults(&group);
+    group.assert_identical();
+}
+
+#[test]
+#[ignore = "scripts/build-release makes the programs that it needs"]
+fn a_group_of_0_6_0_with_local_locks_opens_on_new_members_once_it_is_updated() {
+    let mut group = started(unpack(LOCAL_LOCKS, 0, &old_programs()), &[1, 2, 3]);
+    group.servers[0].stop(StopMode::Fast).expect("stop");
+    group.servers[0].bin = new_programs(&group);
+    group.start_quietly(1);
+    await_step(&group.servers[0], UPDATE);
+    // The closed member still votes.
+    group.servers[2].stop(StopMode::Fast).expect("stop");
+    group.execute(2, "INSERT INTO ack VALUES (9, 1)");
+    group.start(3);
+    group.execute(2, UPDATE);
+    group.await_online(1);
+    behaves_as_one_server(&group, 1, 2);
+
+    group.declare(1, &[Incident::Failure]);
+    group.execute(3, "ALTER DATABASE app SET replication_locks = local");
+    await_step(&group.servers[0], UPDATE);
+    group.execute(3, UPDATE);
+    support::await_state(&group.servers[0], "online");
+    behaves_as_one_server(&group, 3, 1);
+}
+
+#[test]
+#[ignore = "scripts/build-release makes the programs that it needs"]
+fn a_group_of_0_6_0_that_a_majority_has_upgraded_keeps_an_old_member_out() {
+    let mut group = unpack(LOCAL_LOCKS, 0, &old_programs());
+    let new = new_programs(&group);
+    (group.servers[..2].iter_mut()).for_each(|server| server.bin.clone_from(&new));
+    let mut group = started(group, &[1, 2]);
+    behaves_as_one_server(&group, 1, 2);
+    group.execute(1, "INSERT INTO ack VALUES (9, 1)");
+
+    group.start_quietly(3);
+    let is_named = |server: &Server| incidents::read(&server.log).contains("can't be in one group");
+    let named = || group.servers[..2].iter().any(is_named).then_some(());
+    wait_for(TIMEOUT, named).expect("the cause in a log");
+    let connected = "SELECT count(*) FROM pg_stat_replication_members WHERE connected";
+    group.await_value(&group.servers[0], connected, 2);
+
+    group.servers[2].stop(StopMode::Fast).expect("stop");
+    group.servers[2].bin = new;
+    group.start(3);
+    has_the_defaults(&group);
     group.assert_identical();
 }

@@ -15,7 +15,7 @@ packed() {
 check "there are programs of both releases" packed "$1"
 [ "$failures" -eq 0 ] || exit
 
-# As the release's own manual has it; only 0.1.0 needs replication_insecure_network.
+# As the release's own manual has it.
 # What scripts/build-release leaves out is that of the package.
 programs=$homes/release/bin:$package
 cat >"$homes/first" <<'SH'
@@ -23,7 +23,6 @@ export LD_LIBRARY_PATH=$1
 . ../trusting
 unset LD_LIBRARY_PATH
 cat >>data/postgresql.conf <<'CONF'
-replication_insecure_network = on
 replication_gcs = 'egcs:listen=10.0.0.1:7501'
 CONF
 pg_ctl -D data -l log -w start

@@ -7,10 +7,9 @@ use crate::scenario::Plant;
 use crate::server::Server;
 use crate::session::{Phase, Statement, Transaction, Tried};
 use crate::world::Context;
-use pgr_core::certifier::reports::Relations;
 use pgr_core::changeset::encode::{Builder, RollbackMark};
 use pgr_core::changeset::fragment::FragmentsOf;
-use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_RESERVED};
+use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_LOCAL_EFFECTS};
 use pgr_core::coordinator::{Event, Outcome};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, Incarnation};
@@ -50,9 +49,6 @@ impl Server {
                 {
                     session.begin(xid, &mut ctx.rng, &self.db, ctx.scenario.large);
                     ctx.trace(|| format!("{me} session {slot} begins {xid}"));
-                    if ctx.rng.per_mille(40) && ctx.scenario.locking.is_none() {
-                        self.reserve(ctx, slot);
-                    }
                     return self.wake_session(ctx, slot, 5);
                 }
                 // Clients come back when there is something to do.
@@ -84,38 +80,6 @@ impl Server {
         running.readers.insert(ticket, ctx.check.acknowledged());
         let worker = slot;
         self.tell_coordinator(ctx, slot, Event::ReadBarrier { worker, ticket });
-    }
-
-    /// Asks for relations that only this member writes until the transaction is over. It doesn't
-    /// wait for them: what it gains is not what is tested, but that all members agree.
-    fn reserve(&mut self, ctx: &mut Context, slot: u32) {
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        running.sessions[slot as usize].reserves = true;
-        let ticket = FIRST_READ + ctx.rng.next_u64() % FIRST_READ;
-        running.readers.insert(ticket, ctx.check.acknowledged());
-        let mut relations = Relations::default();
-        for relation in &mut relations[..ctx.rng.between(1, 2) as usize] {
-            *relation = ctx.rng.pick(&Table::ALL).oid();
-        }
-        let event = Event::Reserve {
-            worker: slot,
-            ticket,
-            relations,
-            waits: ctx.rng.between(0, 1) == 1,
-        };
-        self.tell_coordinator(ctx, slot, event);
-    }
-
-    /// A transaction is over and was not multicast.
-    fn release(&mut self, ctx: &mut Context, slot: u32) {
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        if std::mem::take(&mut running.sessions[slot as usize].reserves) {
-            self.tell_coordinator(ctx, slot, Event::Release { worker: slot });
-        }
     }
 
     fn statement_turn(&mut self, ctx: &mut Context, slot: u32) {
@@ -239,7 +203,6 @@ impl Server {
             self.drop_ahead(ctx, slot, ticket, &t);
         }
         self.db.unlock(Owner::Session(slot));
-        self.release(ctx, slot);
         self.wake_session(ctx, slot, ctx.scenario.think_max);
     }
 
@@ -272,7 +235,6 @@ impl Server {
                 incarnation,
                 snapshot,
                 flags: u16::from(t.local_effects) * FLAG_LOCAL_EFFECTS
-                    + u16::from(std::mem::take(&mut session.reserves)) * FLAG_RESERVED
                     + u16::from(ctx.rng.per_mille(200)) * FLAG_AWAITED,
                 isolation: t.isolation,
                 xid: t.xid,
@@ -292,6 +254,7 @@ impl Server {
             slot,
             Event::Multicast {
                 claim: None,
+                encloses: false,
                 worker: slot,
                 ticket,
                 changeset: model::in_blocks(changeset),
@@ -354,7 +317,6 @@ impl Server {
             Phase::Idle | Phase::RolledBack => unreachable!("it holds no locks"),
         }
         self.db.unlock(Owner::Session(slot));
-        self.release(ctx, slot);
     }
 
     /// The client goes away, or an administrator ends the session.
@@ -377,7 +339,6 @@ impl Server {
         };
         ctx.check.told(t.xid, told);
         self.db.unlock(Owner::Session(slot));
-        self.release(ctx, slot);
         if phase == Phase::Running {
             self.drop_ahead(ctx, slot, ticket, &t);
         } else {
@@ -464,7 +425,6 @@ impl Server {
                 _,
                 Outcome::Conflict { .. }
                 | Outcome::BelowFloor
-                | Outcome::Reserved { .. }
                 | Outcome::FragmentsLost
                 | Outcome::NotPrimary
                 | Outcome::Withdrawn,

@@ -11,13 +11,11 @@ use crate::reference::Reference;
 use bytes::Bytes;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::fragment::{self, FragmentsOf};
-use pgr_core::changeset::header::{FLAG_RISING_TIME, FLAG_TABLES_COVERED};
 use pgr_core::coordinator::message::{self, Message};
-use pgr_core::gcs::{Delivery, View};
+use pgr_core::gcs::Delivery;
 use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
 use pgr_core::limits::HELPER_RUN_MAX;
-use pgr_core::locks::directory::Order;
-use pgr_core::mode::Release;
+use pgr_core::release::CURRENT;
 use pgr_core::xact_log::id::Number;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +83,9 @@ impl Checker {
     pub fn delivered(&mut self, by: MemberId, leads: bool, d: &Delivery) {
         let at = d.seq as usize - 1;
         let this = (d.id, crc(&d.payload));
+        if leads {
+            self.locks.leader = by;
+        }
         match self.order.get(at) {
             Some(known) => assert_eq!(*known, this, "{by} delivers another message at {}", d.seq),
             None => {
@@ -105,14 +106,6 @@ impl Checker {
         }
     }
 
-    /// A membership, at its place in the order. Who delivers what follows it says so before.
-    pub fn view(&mut self, view: &View) {
-        if view.seq == self.verdicts.len() as u64 {
-            let is_member = |id: MemberId| view.members.iter().any(|m| m.id == id);
-            self.reference.members(is_member);
-        }
-    }
-
     /// Verdicts: the same after the same delivery everywhere.
     pub fn verdict(&mut self, by: MemberId, d: &Delivery, gid: Gid, digest: u64) {
         let at = d.seq as usize - 1;
@@ -130,7 +123,15 @@ impl Checker {
                 let last = self.history.len() as u64;
                 assert!(gid.0 == last || gid.0 == last + 1, "GID {gid} after {last}");
                 let passed = (gid.0 > last).then_some(gid);
+                if let Some(decision) = message::decision(&d.payload) {
+                    self.locks.decided(d.id.member, decision, passed.is_some());
+                }
                 match message::parse(&d.payload) {
+                    Ok(Message::Changeset(report, bytes))
+                        if bytes.is_empty() && passed.is_none() =>
+                    {
+                        self.reference.reported(report.horizon);
+                    }
                     Ok(Message::Changeset(report, bytes)) if self.locks.knows(&bytes) => {
                         self.reference.reported(report.horizon);
                         self.locks.judged(&bytes, passed);
@@ -187,13 +188,9 @@ impl Checker {
                     Ok(Message::Status(report, _)) if passed.is_none() => {
                         self.reference.reported(report.horizon);
                     }
-                    Ok(Message::Reserve(report, relations)) if passed.is_none() => {
+                    Ok(Message::Level(report, _)) if passed.is_none() => {
                         self.reference.reported(report.horizon);
-                        self.reference.reserve(d.id.member, relations, d.seq);
-                    }
-                    Ok(Message::Release(report, member, position)) if passed.is_none() => {
-                        self.reference.reported(report.horizon);
-                        self.reference.release(member, position);
+                        self.locks.count("upgrade");
                     }
                     other => assert!(passed.is_none(), "{other:?} has GID {gid}"),
                 }
@@ -431,19 +428,14 @@ impl Checker {
 }
 
 /// A member of the previous release gets nothing that only this release knows.
-pub fn readable(by: MemberId, release: Release, d: &Delivery) {
-    let is_new = release < Release::V0_5
-        && match message::parse(&d.payload) {
-            Ok(Message::Changeset(_, bytes)) => {
-                let flags = Changeset::parse(&bytes)
-                    .expect("a changeset")
-                    .header()
-                    .flags;
-                flags & (FLAG_RISING_TIME | FLAG_TABLES_COVERED) != 0
-            }
-            other => matches!(other, Ok(Message::Locks(_, Order::Update { .. }))),
-        };
-    assert!(!is_new, "{by} can't read message {}", d.seq);
+pub fn readable(by: MemberId, release: u8, d: &Delivery) {
+    let is_new = message::decision(&d.payload).is_some()
+        || matches!(message::parse(&d.payload), Ok(Message::Level(..)));
+    assert!(
+        release == CURRENT || !is_new,
+        "{by} can't read message {}",
+        d.seq
+    );
 }
 
 fn crc(bytes: &[u8]) -> u64 {

@@ -4,7 +4,7 @@ use crate::server::Server;
 use crate::world::{Happening, World};
 use pgr_core::coordinator::Event;
 use pgr_core::group_state::GroupState;
-use pgr_core::mode::Release;
+use pgr_core::release;
 
 /// Servers that there ever are.
 const SERVERS_MAX: usize = 7;
@@ -114,7 +114,7 @@ impl World {
         server.db.flush();
         self.end(site, false);
         if self.ctx.rng.per_mille(800) {
-            self.servers[site].release = Release::CURRENT;
+            self.servers[site].release = release::CURRENT;
         }
         self.start_later(site);
     }

@@ -5,12 +5,12 @@ use crate::check;
 use crate::lockers::process::Reply;
 use crate::lockers::{FIRST_WORKER, loans};
 use crate::model::GROUP;
-use crate::scenario::Plant;
+use crate::scenario::{Past, Plant};
 use crate::server::{Server, lane};
 use crate::session::{Phase, Session};
 use crate::world::{Context, Happening};
 use bytes::Bytes;
-use pgr_core::coordinator::{Event, Outcome, RecoveryAction};
+use pgr_core::coordinator::{Event, Outcome, RecoveryAction, message};
 use pgr_core::gcs::egcs::Node;
 use pgr_core::gcs::egcs::disk::Disk;
 use pgr_core::gcs::egcs::log::Record;
@@ -18,9 +18,10 @@ use pgr_core::gcs::egcs::members::JoinReply;
 use pgr_core::gcs::egcs::reader::DiskReader;
 use pgr_core::gcs::egcs::{recover, segment, wire};
 use pgr_core::gcs::side::Side;
-use pgr_core::gcs::{self, Gcs, Input, Output, ReadError};
+use pgr_core::gcs::{self, Chunks, Gcs, Input, Output, ReadError};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MessageId};
+use pgr_core::locks::enclosed::Decision;
 use pgr_core::locks::frame::Frame;
 use pgr_core::replica::{self, Effect, Replica, Severity, Stop};
 use pgr_core::shmem::imsg::message::ToHelper;
@@ -34,7 +35,6 @@ impl Server {
         };
         match input {
             Input::Frame { from, bytes } if let Some(side) = Side::of(&bytes) => {
-                loans::check_readable(self.me(), self.release, &bytes);
                 self.step(ctx, replica::Event::Frame(side, from, bytes));
             }
             Input::PeerUp(peer) => {
@@ -173,11 +173,16 @@ impl Server {
             }
             Effect::Log(Severity::Log, news) => {
                 if news.contains("gives its read lease back") {
-                    let mode = running.replica.locks().directory().mode();
-                    assert!(mode.earns_leases(), "{me} is late under old defaults");
                     ctx.check.locks.count("late");
                 }
                 ctx.trace(|| format!("{me}: {news}"));
+            }
+            Effect::Log(Severity::Warning, step)
+                if running.machine.reports.upgrade_step.get() == step =>
+            {
+                let past = ctx.scenario.past;
+                let is_weak = matches!(past, Past::WeakerMode | Past::FirstRelease);
+                assert!(is_weak, "{me} stays closed after an upgrade: {step}");
             }
             Effect::Log(Severity::Warning, _) => {
                 assert!(running.supervision.connected.is_empty(), "{me} was reached");
@@ -249,7 +254,6 @@ impl Server {
             | Effect::Stalled(_)
             | Effect::GiveUp(_) => panic!("{me} has no reason for {effect:?}"),
             Effect::View(view) => {
-                ctx.check.view(&view);
                 ctx.trace(|| {
                     format!(
                         "{me} has view {:?} at {}",
@@ -359,6 +363,12 @@ impl Server {
                 return;
             };
             let mut outputs = Vec::new();
+            if ctx.scenario.plant == Plant::GrantsAllEnclosed {
+                let version = running.replica.locks().directory().version;
+                (running.node).revise(|_, payload| granted(payload, version));
+            } else {
+                running.replica.revise(&mut running.node);
+            }
             running.node.drain(&mut outputs);
             if outputs.is_empty() && self.drive(ctx, Replica::end_turn) != Some(true) {
                 break;
@@ -439,6 +449,14 @@ impl Server {
         check::readable(me, self.release, &delivery);
         if let Some(running) = &mut self.running {
             running.log.insert(delivery.seq, delivery.payload.clone());
+            let decision = message::decision(&delivery.payload);
+            if ctx.scenario.plant == Plant::TrustsFormerHome
+                && matches!(decision, Some(Decision::Granted { .. }))
+            {
+                let version = running.replica.locks().directory().version;
+                let forged = granted(&delivery.payload.into(), version);
+                delivery.payload = forged.expect("it encloses locks").joined();
+            }
         }
         if ctx.scenario.plant == Plant::WrongVerdict
             && self.site == 0
@@ -501,6 +519,11 @@ impl Server {
             self.input(ctx, Input::Durable { ticket });
         }
     }
+}
+
+/// A message with enclosed locks, as if the leader had granted them.
+fn granted(payload: &Chunks, version: u64) -> Option<Chunks> {
+    message::decided(payload, |_, _| Decision::Granted { version })
 }
 
 /// The data lacks what the others' logs do not have any more.

@@ -4,21 +4,19 @@ use crate::database::Owner;
 use crate::lockers::FIRST_WORKER;
 use crate::lockers::changeset::Changeset;
 use crate::lockers::process::Message;
-use crate::lockers::session::{self, SEQUENCE, Session};
+use crate::lockers::session::{self, SEQUENCE, Session, Skipped};
 use crate::model::{self, Outgoing};
-use crate::scenario::Plant;
 use crate::server::{Running, Server};
 use crate::world::{Context, World};
 use pgr_core::certifier::pins::{PinStep, Refusal};
 use pgr_core::changeset::fragment::FragmentsOf;
+use pgr_core::coordinator::message;
 use pgr_core::coordinator::{Event, Outcome};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, Incarnation};
-use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::key::Lock;
-use pgr_core::locks::request::Question;
 use pgr_core::locks::server::Server as _;
-use pgr_core::mode::{CURRENT_EDITION, Release};
+use pgr_core::release;
 use pgr_core::replica;
 use support::machine::SLOTS;
 
@@ -43,7 +41,7 @@ impl Server {
             habits: ctx.scenario.locking.as_ref()?,
             plant: ctx.scenario.plant,
             is_granting,
-            oldest_release: self.oldest_release,
+            may_enclose: !release::may_have_previous(self.level),
             rng: &mut ctx.rng,
             check: &mut ctx.check.locks,
             told: Vec::new(),
@@ -92,19 +90,16 @@ impl Server {
         ticket: u64,
         changeset: Changeset,
     ) {
-        let Some(running) = &self.running else { return };
+        if self.running.is_none() {
+            return;
+        }
         let (origin, incarnation) = (self.me(), Incarnation(self.incarnation));
         let (worker, plant) = (FIRST_WORKER + slot as u32, ctx.scenario.plant);
-        let release = if plant == Plant::IgnoresOldMembers {
-            self.release
-        } else {
-            self.oldest_release
-        };
         let outgoing = Outgoing {
             origin,
             incarnation,
             snapshot: self.db.committed,
-            flags: changeset.flags(release, running.machine.lock_state.mode(), plant),
+            flags: changeset.flags(plant),
             isolation: 1,
             xid: changeset.xid,
             keys: &changeset.keys(),
@@ -115,12 +110,14 @@ impl Server {
             changeset.claim,
         );
         ctx.trace(|| format!("{origin} locker {slot} multicasts {changeset:?}"));
+        let encloses = !changeset.enclosed.is_empty();
+        let prefix = encloses.then(|| message::enclosure(changeset.enclosed.clone()));
         ctx.check.locks.sent(
             bytes.clone(),
             (origin, incarnation, slot, ticket),
             changeset,
         );
-        let changeset = bytes.into();
+        let changeset = [prefix.unwrap_or_default(), bytes].concat().into();
         self.tell_progress(ctx);
         self.step(
             ctx,
@@ -129,6 +126,7 @@ impl Server {
                 ticket,
                 changeset,
                 claim,
+                encloses,
             },
         );
     }
@@ -144,22 +142,12 @@ impl Server {
         lockers
             .maintenance_workers
             .step(machine, &mut ctx.rng, &mut ctx.check.locks);
-        let takes_defaults =
-            !machine.lock_state.mode().is_current() && self.oldest_release == Release::CURRENT;
         if !ctx.check.locks.prepared.is_empty() && !ctx.clients_done && ctx.rng.per_mille(20) {
             let xid = ctx.rng.pick(&ctx.check.locks.prepared);
             let (name, commits) = (xid.to_le_bytes().to_vec(), ctx.rng.per_mille(800));
             lockers.decisions += 1;
             let (ticket, decision) = (lockers.decisions, PinStep::Decide { name, commits });
             self.send_changeset(ctx, SLOTS, ticket, Changeset::empty(xid, Some(decision)));
-        }
-        if takes_defaults && ctx.rng.per_mille(2) {
-            let ticket = Ticket { slot: 0, number: 0 };
-            let edition = CURRENT_EDITION;
-            self.step(
-                ctx,
-                replica::Event::Question(ticket, Question::Update { edition }),
-            );
         }
     }
 
@@ -190,6 +178,14 @@ impl Running {
             Outcome::Unknown => {
                 session.resign();
                 "unknown"
+            }
+            Outcome::Locked { .. } => {
+                session.skipped = Some(Skipped::Refused);
+                "locked"
+            }
+            Outcome::AskFirst => {
+                session.skipped = Some(Skipped::LeftOpen);
+                "asks first"
             }
             Outcome::Fenced => "fenced",
             Outcome::Refused(Refusal::Pinned(_)) => "pinned",
@@ -262,6 +258,9 @@ impl World {
             };
             for rival in machine.rivals(SLOTS, lock) {
                 let session = &lockers.sessions[rival];
+                if session.puts_off(lock) {
+                    continue;
+                }
                 let sender = (
                     other.me(),
                     Incarnation(other.incarnation),

@@ -34,7 +34,7 @@ use std::sync::{Mutex, Once};
 use weather::{FAR_TIME, Roles};
 use world::{Summary, World};
 
-const KINDS: [Kind; 3] = [Kind::GroupLocks, Kind::LocalLocks, Kind::OverSystem];
+const KINDS: [Kind; 3] = [Kind::GroupLocks, Kind::Trespassers, Kind::OverSystem];
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|v| {
@@ -168,7 +168,12 @@ fn seeds_with_group_locks() {
         "decision",
         "pins without locks",
         "schema change",
-        "new defaults",
+        "upgrade",
+        "enclosed commit",
+        "enclosed refusal",
+        "enclosed locks left open",
+        "enclosed locks of a former home",
+        "enclosed locks across a change of the leader",
         "lagging",
         "late",
         "stuck frame",
@@ -188,8 +193,8 @@ fn seeds_with_group_locks() {
 }
 
 #[test]
-fn seeds_with_local_locks() {
-    seeds_of_rows(Kind::LocalLocks);
+fn seeds_of_trespassers() {
+    seeds_of_rows(Kind::Trespassers);
 }
 
 #[test]
@@ -316,7 +321,7 @@ fn replay() {
 }
 
 fn caught(plant: Plant, seeds: u64, said: &[&str]) {
-    caught_in(Kind::LocalLocks, plant, 1, seeds, said);
+    caught_in(Kind::Trespassers, plant, 1, seeds, said);
 }
 
 /// A bug that was put in is found within some hundred seeds.
@@ -432,6 +437,8 @@ fn plants_in_locks_are_caught() {
         (Plant::TrustsOwnCopy, "without a rival", 71),
         (Plant::EndsUnmarked, "without a rival", 107),
         (Plant::GivesNoNotice, "without a rival", 321),
+        (Plant::GrantsAllEnclosed, "lost update", 1),
+        (Plant::TrustsFormerHome, "lost update", 1),
     ] {
         // A plant may first show by another symptom.
         let shows = |seed: &u64| {

@@ -1,15 +1,11 @@
 //! Certification as its rules say it, slow and on its own: everything that ever passed is kept, and
 //! every changeset is held against all of it.
 
-use pgr_core::certifier::reports::Relations;
 use pgr_core::changeset::Key;
 use pgr_core::changeset::decode::Changeset;
-use pgr_core::changeset::header::FLAG_RESERVED;
-use pgr_core::ids::{Gid, MemberId};
-use pgr_core::writeset::key::{
-    KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY,
-};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use pgr_core::ids::Gid;
+use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ, KEY_WRITES_ONLY};
+use std::collections::HashMap;
 
 #[derive(Default)]
 pub struct Reference {
@@ -19,11 +15,6 @@ pub struct Reference {
     horizon: Gid,
     /// The index is so small that the floor also rises by itself.
     is_tight: bool,
-    /// Members that have reserved relations: which, at which position, and how many changesets of
-    /// others were judged since.
-    held: BTreeMap<MemberId, (BTreeSet<u32>, u64, u32)>,
-    /// Members that have to let so many changesets of others pass first.
-    resting: BTreeMap<MemberId, u32>,
 }
 
 impl Reference {
@@ -40,65 +31,10 @@ impl Reference {
         self.horizon = self.horizon.max(horizon);
     }
 
-    /// Who else was a member is gone, with its reservation.
-    pub fn members(&mut self, is_member: impl Fn(MemberId) -> bool) {
-        self.held.retain(|member, _| is_member(*member));
-        self.resting.retain(|member, _| is_member(*member));
-    }
-
-    /// A member asks for relations.
-    pub fn reserve(&mut self, member: MemberId, relations: Relations, position: u64) {
-        let wanted: BTreeSet<u32> = relations.into_iter().filter(|r| *r != 0).collect();
-        let taken = self.held.values().any(|(r, ..)| !r.is_disjoint(&wanted));
-        let waits = self.held.contains_key(&member) || self.resting.contains_key(&member);
-        if !taken && !waits {
-            self.held.insert(member, (wanted, position, 0));
-        }
-    }
-
-    /// The member's reservation of this position is over.
-    pub fn release(&mut self, member: MemberId, position: u64) {
-        if self.held.get(&member).is_some_and(|h| h.1 == position) {
-            self.end(member);
-        }
-    }
-
-    fn end(&mut self, member: MemberId) {
-        if let Some((_, _, seen)) = self.held.remove(&member).filter(|h| h.2 > 0) {
-            self.resting.insert(member, seen);
-        }
-    }
-
-    /// Whether a changeset wants what another member has; and it has had its turn.
-    fn is_reserved(&mut self, changeset: &Changeset<'_>) -> bool {
-        let origin = changeset.header().origin;
-        let wants = |relations: &BTreeSet<u32>| {
-            let mut relation_keys = changeset
-                .keys()
-                .filter(|k| k.flags & (KEY_RELATION | KEY_READ) == KEY_RELATION);
-            relation_keys.any(|k| relations.contains(&k.relation))
-        };
-        let others = self.held.iter_mut().filter(|(m, _)| **m != origin);
-        let mut reserved = false;
-        for (_, (relations, _, seen)) in others {
-            reserved |= wants(relations);
-            *seen += 1;
-        }
-        self.resting.retain(|member, left| {
-            *left -= u32::from(*member != origin);
-            *left > 0
-        });
-        if changeset.header().flags & FLAG_RESERVED != 0 {
-            self.end(origin);
-        }
-        reserved
-    }
-
     /// Holds a verdict against the rules: `gid` is that of the changeset if it passed.
     pub fn judge(&mut self, changeset: &[u8], gid: Option<Gid>) {
         let changeset = Changeset::parse(changeset).expect("a changeset");
         let snapshot = changeset.header().snapshot_gid;
-        let reserved = self.is_reserved(&changeset);
         let conflict = changeset.keys().find_map(|key| {
             let theirs = self.passed.get(&key.hash)?;
             let (gid, _) = theirs.iter().find(|t| collide(&key, snapshot, t))?;
@@ -108,13 +44,12 @@ impl Reference {
             let lowest = changeset.keys().map(|k| k.lock_gid).min();
             let forgotten = lowest.is_some_and(|lock_gid| lock_gid.min(snapshot) < self.horizon);
             assert!(
-                conflict.is_some() || forgotten || self.is_tight || reserved,
+                conflict.is_some() || forgotten || self.is_tight,
                 "the reference passes a changeset that failed"
             );
             return;
         };
         assert_eq!(conflict, None, "the reference fails GID {gid}");
-        assert!(!reserved, "GID {gid} writes what is reserved");
         let keys = changeset.keys().filter(|k| k.flags & KEY_READ == 0);
         for key in keys {
             self.passed.entry(key.hash).or_default().push((gid, key));
@@ -142,7 +77,7 @@ mod tests {
     use pgr_core::changeset::LockMode::{self, KeyShare, NoKeyUpdate, Share, Update};
     use pgr_core::changeset::encode::Builder;
     use pgr_core::changeset::fragment::FragmentsOf;
-    use pgr_core::ids::Incarnation;
+    use pgr_core::ids::{Incarnation, MemberId};
 
     /// A changeset of this member with one key.
     fn of_key(origin: u16, key: Key) -> Vec<u8> {
@@ -207,36 +142,5 @@ mod tests {
     #[should_panic(expected = "the reference passes")]
     fn a_conflict_that_is_none_is_seen() {
         judge(&[(KeyShare, KEY_LOCK_ONLY, true), (NoKeyUpdate, 0, false)]);
-    }
-
-    #[test]
-    fn a_write_of_what_is_reserved_is_seen() {
-        let mut reference = Reference::new(100_000);
-        let judge = |reference: &mut Reference, passed: Option<Gid>| {
-            let key = Key {
-                hash: 1,
-                lock_gid: Gid(0),
-                relation: 5,
-                mode: KeyShare,
-                flags: KEY_RELATION,
-            };
-            reference.judge(&of_key(2, key), passed);
-        };
-        let mut relations = Relations::default();
-        relations[0] = 5;
-        reference.reserve(MemberId(1), relations, 7);
-        judge(&mut reference, None);
-        reference.release(MemberId(1), 8);
-        judge(&mut reference, None);
-        reference.release(MemberId(1), 7);
-        judge(&mut reference, Some(Gid(1)));
-        // It rests after two; there was one.
-        reference.reserve(MemberId(1), relations, 11);
-        judge(&mut reference, Some(Gid(2)));
-        reference.reserve(MemberId(1), relations, 12);
-        let wrong = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            judge(&mut reference, Some(Gid(3)));
-        }));
-        assert!(wrong.is_err(), "member 2 wrote what member 1 has reserved");
     }
 }

@@ -4,7 +4,6 @@ use crate::lockers::habits::Habits;
 use crate::system::{Flaws, SYSTEMS};
 use crate::weather::Weather;
 use pgr_core::certifier::parameters::GroupParameters;
-use pgr_core::mode::CURRENT_EDITION;
 use support::rng::Rng;
 
 /// A bug put in on purpose, to show that the checkers see it.
@@ -77,7 +76,7 @@ pub enum Plant {
     IgnoresPrefetchedGid,
     /// A session waits while it has prefetched locks.
     KeepsPrefetched,
-    /// A member sends the formats of its own release, whatever the others run.
+    /// A session encloses its locks, whatever release the others run.
     IgnoresOldMembers,
     /// A loan does not list the keys that others hold.
     LoanWithoutList,
@@ -97,6 +96,10 @@ pub enum Plant {
     EndsUnmarked,
     /// A rollback gives no notice to the members that skip its rows without a question.
     GivesNoNotice,
+    /// The leader grants the locks that a changeset encloses, whoever holds them.
+    GrantsAllEnclosed,
+    /// Enclosed locks count as granted although the directory has changed since.
+    TrustsFormerHome,
 }
 
 /// The kind of group that a seed runs.
@@ -104,8 +107,8 @@ pub enum Plant {
 pub enum Kind {
     /// Its locks span the group, as by default. Members connect by TCP.
     GroupLocks,
-    /// Each member has its own locks.
-    LocalLocks,
+    /// No session takes a lock of the group, so certification alone keeps them apart.
+    Trespassers,
     /// Likewise, and one of [`SYSTEMS`] carries the connections.
     OverSystem,
     /// The defaults, for minutes without a fault, while the delays of all links drift and burst.
@@ -114,9 +117,23 @@ pub enum Kind {
     Distant,
 }
 
+/// What the first checkpoint says of the group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Past {
+    /// This release has begun it.
+    None,
+    /// It has the defaults of the previous release, which some members still run.
+    PreviousRelease,
+    /// The previous release has run it with local locks, and all members have been upgraded.
+    WeakerMode,
+    /// The same with the first release.
+    FirstRelease,
+}
+
 #[derive(Clone, Debug)]
 pub struct Scenario {
     pub plant: Plant,
+    pub past: Past,
     /// The system that carries the connections, if one does.
     pub system: Option<Flaws>,
     /// What sessions do with the locks of the group, if it has any.
@@ -154,8 +171,6 @@ pub struct Scenario {
     /// site.
     pub apply_max: u64,
     pub slow_sites: u64,
-    /// Which members take checkpoints beside those that all do; a bit a site.
-    pub more_checkpoints: u64,
     /// Moves after which what is applied together is given up, per mille.
     pub gives_up: u64,
     /// Helpers and sessions take locks that no key stands for.
@@ -256,7 +271,7 @@ impl Scenario {
             helper_failures: rng.pick(&[0, 0, 50, 200]),
             apply_max: rng.pick(&[3, 30, 150, 400]),
             slow_sites: rng.below(32),
-            more_checkpoints: rng.below(32),
+            past: rng.pick(&[Past::None, Past::None, Past::FirstRelease, Past::WeakerMode]),
             gives_up: rng.pick(&[0, 0, 10, 50]),
             unkeyed_locks: rng.per_mille(300),
             parameters: GroupParameters {
@@ -278,7 +293,7 @@ impl Scenario {
         match kind {
             Kind::GroupLocks => scenario.with_locks(rng, calm),
             Kind::Drifting | Kind::Distant => scenario.for_minutes(rng, kind),
-            Kind::LocalLocks | Kind::OverSystem => scenario,
+            Kind::Trespassers | Kind::OverSystem => scenario,
         }
     }
 
@@ -292,6 +307,7 @@ impl Scenario {
         };
         Scenario {
             members,
+            past: Past::None,
             locking: Some(Habits::brisk(rng)),
             has_priorities: false,
             transactions: 0,
@@ -323,15 +339,16 @@ impl Scenario {
             ),
             false => (self.faults.clone(), self.fault_every * 2),
         };
-        let (habits, mut parameters) = (Habits::of(rng, !calm, self.plant), self.parameters);
-        if habits.edition != CURRENT_EDITION {
-            // Release 0.4.0 fails a commit on foreign servers whose snapshot is below the floor.
-            parameters.keys_max = 100_000;
-        }
+        let habits = Habits::of(rng, !calm, self.plant);
+        let is_old = rng.per_mille(300) || self.plant == Plant::IgnoresOldMembers;
         Scenario {
             faults,
             fault_every,
-            parameters,
+            past: if is_old {
+                Past::PreviousRelease
+            } else {
+                Past::None
+            },
             locking: Some(habits),
             members: rng.pick(&[2, 3, 3, 3, 4, 5]),
             transactions: rng.pick(&[0, 0, self.transactions]),

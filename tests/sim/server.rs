@@ -7,6 +7,7 @@ use crate::disk::SimDisk;
 use crate::helper::Helper;
 use crate::lockers::Lockers;
 use crate::model::GROUP;
+use crate::scenario::Past;
 use crate::scenario::Plant;
 use crate::session::{Phase, Session};
 use crate::supervision::Supervision;
@@ -22,7 +23,7 @@ use pgr_core::gcs::egcs::{self, Node, StartError, recover};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
 use pgr_core::locks::stock::Saved;
-use pgr_core::mode::{CURRENT_EDITION, Release};
+use pgr_core::release;
 use pgr_core::replica::Replica;
 use std::collections::{BTreeMap, VecDeque};
 use support::machine::Machine;
@@ -50,10 +51,10 @@ pub struct Server {
     pub helpers_stall: u64,
     /// Until then it has `replication_drain`.
     pub drains_until: u64,
-    /// The release that it announces. An earlier one differs in nothing else.
-    pub release: Release,
-    /// The oldest release that it has last known in the group.
-    pub oldest_release: Release,
+    /// The level of the release that it announces. An earlier one differs in nothing else.
+    pub release: u8,
+    /// The level of the group that it has stored.
+    pub level: u8,
     /// What an orderly stop has saved for the next incarnation.
     pub saved: Option<Saved>,
 }
@@ -96,8 +97,8 @@ impl Server {
             was_poisoned: false,
             helpers_stall: 0,
             drains_until: 0,
-            release: Release::CURRENT,
-            oldest_release: Release::V0_1,
+            release: release::CURRENT,
+            level: 0,
             saved: None,
         }
     }
@@ -171,17 +172,11 @@ impl Server {
             }
             Err(error) => panic!("{me} can't start: {error}"),
         };
-        if (ctx.scenario.locking.iter()).any(|habits| habits.edition == CURRENT_EDITION) {
-            self.oldest_release = Release::CURRENT;
-        }
-        // With local locks, members differ in the checkpoints that they take.
-        let (announced, known) = match ctx.scenario.locking {
-            Some(_) => (self.release, self.oldest_release),
-            None if ctx.scenario.more_checkpoints >> self.site & 1 == 1 => {
-                (Release::V0_1, Release::CURRENT)
-            }
-            None => (Release::V0_1, Release::V0_1),
-        };
+        self.level = self.level.max(match ctx.scenario.past {
+            Past::None => release::CURRENT,
+            Past::PreviousRelease | Past::WeakerMode => release::PREVIOUS,
+            Past::FirstRelease => 0,
+        });
         let mut core = Coordinator::new(coordinator::Config {
             me,
             incarnation,
@@ -191,10 +186,10 @@ impl Server {
             pool: 1,
             joining: !self.joined,
             capabilities: Capabilities {
-                features: announced.level(),
+                level: self.release,
                 changeset_kb: 0,
             },
-            features: known.level(),
+            level: self.level,
             minor: 0,
             parameters: ctx.scenario.parameters,
         });

@@ -99,8 +99,6 @@ pub struct Session {
     /// later changeset reaches a helper, though the session itself hears of it later.
     pub published: Option<Gid>,
     pub transaction: Option<Transaction>,
-    /// Relations are reserved for it, or will be; nothing has ended that yet.
-    pub reserves: bool,
 }
 
 impl Session {
@@ -111,7 +109,6 @@ impl Session {
             ticket: 0,
             published: None,
             transaction: None,
-            reserves: false,
         }
     }
 

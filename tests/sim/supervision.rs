@@ -7,7 +7,6 @@ use pgr_core::group_state::GroupState;
 use pgr_core::health::vitals::Vitals;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::server::Server as _;
-use pgr_core::mode::Release;
 use pgr_core::replica::{Condition, Tick};
 use pgr_core::shmem::cancels::Request;
 use std::collections::BTreeSet;
@@ -57,12 +56,14 @@ impl Server {
             drains: ctx.now < self.drains_until && !ctx.healed,
             ..Condition::default()
         };
-        self.oldest_release = self.oldest_release.max(Release::of(stats.common.features));
+        self.level = self.level.max(stats.level);
         let tick = Tick {
             stats,
             connected: &|id| connected.contains(&id),
             unreachable,
             has_lost_packets: false,
+            // Only groups with the current mode have such members here, and those wait for all.
+            meets_previous_release: false,
             condition,
         };
         self.drive(ctx, |replica, node, out| replica.tick(tick, node, out));

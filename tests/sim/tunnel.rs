@@ -1,13 +1,13 @@
 //! Connections of members through a simulated system, with the production code of streams,
-//! handshakes and frames. Frames are signed rather than encrypted, because TLS does not replay from
-//! a seed.
+//! handshakes and frames. TLS does not replay from a seed, so a checksum of each frame and its
+//! number stands for it.
 
 use crate::model::GROUP;
 use crate::scenario::Plant;
 use crate::system::Client;
 use crate::world::{Context, Happening, World};
 use bytes::{Bytes, BytesMut};
-use pgr_core::gcs::egcs::auth::{Handshake, Local, Session};
+use pgr_core::gcs::egcs::auth::{self, HEADER_BYTES, Handshake, Local, Session};
 use pgr_core::gcs::egcs::secret::AuthError;
 use pgr_core::gcs::egcs::wire::{self, Assembly, Frame};
 use pgr_core::gcs::streams::{Event, Node, StreamId, Streams};
@@ -18,11 +18,21 @@ use pgr_core::transport::carrier::Arrival;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
 
+const SEAL_BYTES: usize = 4;
+
+/// The checksum of the next frame of a connection.
+fn seal(frames: &mut u64, payload: &[u8]) -> [u8; SEAL_BYTES] {
+    *frames += 1;
+    crc32fast::hash(&[&frames.to_le_bytes(), payload].concat()).to_le_bytes()
+}
+
 struct Connection {
     handshake: Handshake,
     session: Option<Session>,
     received: BytesMut,
     unsent: Vec<u8>,
+    /// The numbers of frames that were sent and received.
+    frames: (u64, u64),
     heard_at: u64,
     spoke_at: u64,
 }
@@ -34,6 +44,7 @@ impl Connection {
             session: None,
             received: BytesMut::new(),
             unsent,
+            frames: (0, 0),
             heard_at: now,
             spoke_at: now,
         }
@@ -44,8 +55,9 @@ impl Connection {
     }
 
     fn send(&mut self, payload: &[u8], now: u64) {
-        if let Some(session) = &mut self.session {
-            session.seal(&[payload], &mut self.unsent);
+        if self.session.is_some() {
+            self.unsent.extend(auth::header(payload.len()));
+            self.unsent.extend(seal(&mut self.frames.0, payload));
             self.unsent.extend_from_slice(payload);
             self.spoke_at = now;
         }
@@ -62,16 +74,16 @@ impl Connection {
                 return Ok(Some(Input::PeerUp(peer)));
             }
         }
-        while let Some(session) = &mut self.session
-            && let Some(header) = self.received.get(..session.header_bytes())
-            && let (header, length) = (header.len(), session.length(header)?)
-            && self.received.len() >= header + length
+        while let Some(session) = &self.session
+            && let Some(header) = self.received.first_chunk()
+            && let length = auth::length(*header)?
+            && self.received.len() >= HEADER_BYTES + SEAL_BYTES + length
         {
-            let header = self.received.split_to(header);
+            let header = self.received.split_to(HEADER_BYTES + SEAL_BYTES);
             let bytes = self.received.split_to(length).freeze();
-            let checked = session.open(&header, &bytes);
-            if ctx.scenario.plant != Plant::TrustsMessages {
-                checked?;
+            let is_whole = header[HEADER_BYTES..] == seal(&mut self.frames.1, &bytes);
+            if !is_whole && ctx.scenario.plant != Plant::TrustsMessages {
+                return Err(AuthError::Mac);
             }
             self.heard_at = ctx.now;
             if !bytes.is_empty() {
@@ -113,6 +125,7 @@ impl Tunnel {
                 kind: 0,
                 fingerprint: String::new(),
                 secrets: vec![Default::default()],
+                takes_previous: false,
             },
             streams: Streams::new(site as Node, now as u32),
             present: BTreeSet::new(),

@@ -6,6 +6,7 @@ use crate::link::Link;
 use crate::lockers::check::Counts;
 use crate::locking::STEP_MS;
 use crate::model::GROUP;
+use crate::scenario::Past;
 use crate::scenario::{Kind, Plant, Scenario};
 use crate::server::Server;
 use crate::tunnel::Tunnel;
@@ -17,9 +18,11 @@ use pgr_core::gcs::egcs::log::{Checkpoint, Member};
 use pgr_core::gcs::egcs::members::JoinReply;
 use pgr_core::gcs::egcs::recover;
 use pgr_core::gcs::{Gcs, Input, TICK_MS};
+use pgr_core::gcs::{MemberInfo, View};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId};
-use pgr_core::mode::{CURRENT_EDITION, Release};
+use pgr_core::past::message::Message as Stored;
+use pgr_core::release;
 use pgr_core::transport::carrier::Arrival;
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -352,11 +355,10 @@ impl World {
             recover::create(&server.disk, GROUP, server.me(), birth.clone())
                 .expect("a simulated disk");
         }
-        let locking = self.ctx.scenario.locking.as_ref();
-        let is_old = locking.is_some_and(|habits| habits.edition != CURRENT_EDITION);
+        let is_old = self.ctx.scenario.past == Past::PreviousRelease;
         for site in 0..self.servers.len() {
             if is_old && self.ctx.rng.per_mille(500) {
-                self.servers[site].release = Release::V0_4;
+                self.servers[site].release = release::PREVIOUS;
             }
             self.ctx.at(0, Happening::Start { site });
         }
@@ -365,18 +367,21 @@ impl World {
     }
 
     fn first_state(&self) -> Bytes {
-        let (Some(habits), parameters) =
-            (&self.ctx.scenario.locking, &self.ctx.scenario.parameters)
-        else {
-            return Bytes::new();
+        let (past, parameters) = (self.ctx.scenario.past, &self.ctx.scenario.parameters);
+        let messages = match past {
+            Past::None => return Birth::default().checkpoint(parameters).into(),
+            Past::FirstRelease => return Bytes::new(),
+            Past::WeakerMode => &[Stored::Rules][..],
+            Past::PreviousRelease => &[Stored::Rules, Stored::Switch(true), Stored::Update(3)],
         };
-        let birth = Birth {
-            has_locks: true,
-            ..Birth::default()
-        };
-        let state = Replicated::decode(&birth.checkpoint(parameters), parameters);
-        let mut state = state.expect("a checkpoint");
-        state.directory.edition = habits.edition;
+        let (mut state, id) = (Replicated::genesis(parameters), MemberId(1));
+        let (address, voter) = (String::new(), true);
+        let members = vec![MemberInfo { id, address, voter }];
+        state.view(&View { seq: 0, members });
+        for message in messages {
+            state.recall(id, message.clone());
+        }
+        state.follow_roster();
         state.encode().into()
     }
 

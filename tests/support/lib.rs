@@ -50,6 +50,15 @@ pub const COMPARES_CHANGES: &str = "replication_check_interval = 24min\n";
 /// For a test that counts GIDs for long: once a minute, a comparison of rows would take some.
 pub const COUNTS_GIDS: &str = "replication_check_interval = 0\n";
 
+/// A statement that uses up so many XIDs of its member, and none of the group.
+pub fn burn_xids(count: u32) -> String {
+    format!(
+        "DO $$ BEGIN CREATE TEMP TABLE burnt (); COMMIT;
+            FOR i IN 1..{count} LOOP INSERT INTO burnt DEFAULT VALUES; ROLLBACK; END LOOP;
+            DROP TABLE burnt; END $$"
+    )
+}
+
 /// How many times longer than usual storms and faults go on (`PGR_TEST_SCALE`).
 pub fn scale() -> u32 {
     std::env::var("PGR_TEST_SCALE").map_or(1, |v| v.parse().expect("PGR_TEST_SCALE is a number"))
@@ -207,7 +216,12 @@ pub fn postgres_version() -> String {
     said.split_whitespace().nth(1).expect("a version").into()
 }
 
-const LOCAL_LOCKS: &str = "replication_locks = local\n";
+/// Sessions that wait for no other member before COMMIT.
+pub const OPTIMISTS: &str = "replication_row_locks = commit
+replication_consistency = eventual
+";
+/// Their members take ranges of sequences.
+pub const RANGES: &str = "replication_sequence_range = 32\n";
 
 /// Options of a small group with the defaults. Its database is created after it has begun.
 pub fn options(members: usize) -> UpOptions {
@@ -220,10 +234,11 @@ pub fn options(members: usize) -> UpOptions {
     options
 }
 
-/// The same for a test whose subject is sessions that don't wait for other members.
-pub fn local_locks(members: usize) -> UpOptions {
+/// The same for a test whose subject is sessions that don't wait for the rows of other members.
+pub fn optimists(members: usize) -> UpOptions {
     let mut options = options(members);
-    options.configuration += LOCAL_LOCKS;
+    options.configuration += OPTIMISTS;
+    options.configuration += RANGES;
     options
 }
 
@@ -248,15 +263,22 @@ pub fn group(name: &str, members: usize, init: &str) -> TestGroup {
     group_with(name, options(members), init)
 }
 
-/// The same with [`local_locks`].
-pub fn group_with_local_locks(name: &str, members: usize, init: &str) -> TestGroup {
-    group_with(name, local_locks(members), init)
+/// The same with [`optimists`].
+pub fn group_of_optimists(name: &str, members: usize, init: &str) -> TestGroup {
+    group_with(name, optimists(members), init)
+}
+
+/// The same with [`TestGroup::bypass_locks`].
+pub fn group_without_locks(name: &str, members: usize, init: &str) -> TestGroup {
+    let group = group_of_optimists(name, members, init);
+    group.bypass_locks();
+    group
 }
 
 /// The same with other options.
 pub fn group_with(name: &str, options: UpOptions, init: &str) -> TestGroup {
     let has_defaults =
-        options.beginning == Beginning::EmptyServer && !options.configuration.contains(LOCAL_LOCKS);
+        options.beginning == Beginning::EmptyServer && !options.configuration.contains(OPTIMISTS);
     count(has_defaults);
     let mut group = used_group(&options, init).unwrap_or_else(|| new_group(name, options, init));
     group.keeps_rule.store(has_defaults, Ordering::Relaxed);
@@ -376,11 +398,27 @@ impl TestGroup {
         client
     }
 
-    /// Switches the running group to [`local_locks`].
-    pub fn use_local_locks(&self) {
+    /// Gives later sessions of the database the settings of [`optimists`].
+    pub fn use_optimists(&self) {
         self.allow_blockers();
         count(false);
-        self.execute(1, "ALTER DATABASE app SET replication_locks = local");
+        for line in OPTIMISTS.lines() {
+            self.execute(1, &format!("ALTER DATABASE app SET {line}"));
+        }
+    }
+
+    /// Lets later sessions take no lock of the group, so that only certification and helpers keep
+    /// them apart. That is the net below the locks, which otherwise only a fault reaches.
+    pub fn bypass_locks(&self) {
+        self.use_optimists();
+        self.execute(1, "ALTER DATABASE app SET replication_maintenance = member");
+        let extension = "SELECT count(*) FROM pg_extension WHERE extname = 'injection_points'";
+        self.execute(1, "CREATE EXTENSION IF NOT EXISTS injection_points");
+        for server in &self.servers {
+            self.await_value(server, extension, 1);
+            let attach = "SELECT injection_points_attach('replication-without-locks', 'notice')";
+            self.execute(server.number, attach);
+        }
     }
 
     /// A session that asks for its rows only at COMMIT, so that it can lose them.
@@ -632,19 +670,6 @@ pub fn assert_refused(client: &mut Client, sql: &str) -> String {
 }
 
 impl TestGroup {
-    /// Has each member copy another one, if its own data can't be used any more.
-    pub fn name_providers(&self) {
-        let ports: Vec<String> = self.servers.iter().map(|s| s.port.to_string()).collect();
-        let hosts = vec!["127.0.0.1"; ports.len()].join(",");
-        let provider = format!("host={hosts} port={} user=postgres", ports.join(","));
-        for server in &self.servers {
-            let lines = format!("replication_provider = '{provider}'\n");
-            server.configure(&lines).expect("configure");
-            let reload = "SELECT pg_reload_conf()";
-            server.execute("postgres", "reload", reload).expect(reload);
-        }
-    }
-
     /// Waits until a server has replaced its data, and is back as member `number`. That declares
     /// the resync, and the failure that has led to it.
     pub fn await_resync(&self, server: &Server, number: i32) {

@@ -40,9 +40,10 @@ pub fn judge(message: &str, member: usize, dir: &Path) -> Result<(), String> {
 /// The same for the 40001 of a transaction at the default level of an idle session. Sessions that
 /// have chosen not to wait for the group's locks may get one at any time.
 pub fn judge_session(client: &mut Client, error: &Error) -> Result<(), String> {
-    let sql = "SELECT member_id, current_setting('data_directory') FROM pg_stat_get_replication_group()
+    let sql =
+        "SELECT member_id, current_setting('data_directory') FROM pg_stat_get_replication_group()
         WHERE current_setting('transaction_isolation') = 'read committed'
-        AND current_setting('replication_locks') = 'group' AND current_setting('replication_row_locks') <> 'commit'";
+        AND current_setting('replication_row_locks') <> 'commit'";
     let Some(row) = client.query_opt(sql, &[]).map_err(|e| format!("{e:?}"))? else {
         return Ok(());
     };

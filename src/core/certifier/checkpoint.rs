@@ -14,7 +14,7 @@
 //! * CRC32 of everything before it.
 //!
 //! A turn: member u64, position u64 (0 while the member rests), changesets of other members seen or
-//! left u32, number of relations u32, relations u32 each (always `RESERVED_RELATIONS_MAX`, filled
+//! left u32, number of relations u32, relations u32 each (always `RELATIONS_MAX`, filled
 //! up with 0).
 //!
 //! The bytes depend only on the state, not on the progress of purging. So members that processed
@@ -22,12 +22,11 @@
 
 use super::history::History;
 use super::index::{GID_MAX, Index, Slot};
-use super::reservation::{ReservationState, Reservations};
 use super::summary::{Scope, Summary};
 use super::{Certifier, Config};
 use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
-use crate::limits::RESERVED_RELATIONS_MAX;
+use crate::past::reservation::{RELATIONS_MAX, ReservationState, Reservations};
 use std::collections::BTreeMap;
 use std::slice::ChunksExact;
 
@@ -37,7 +36,7 @@ const VERSION: u32 = 3;
 const HEAD_BYTES: usize = 4 + 4 + 7 * 8;
 const CRC_BYTES: usize = 4;
 const MEMBER_BYTES: usize = 16;
-const TURN_BYTES: usize = 24 + 4 * RESERVED_RELATIONS_MAX;
+const TURN_BYTES: usize = 24 + 4 * RELATIONS_MAX;
 const COMMIT_BYTES: usize = 8;
 
 /// The bytes are not a state from which this server can continue.
@@ -234,7 +233,7 @@ fn encode_turn(member: MemberId, turn: &ReservationState, out: &mut Vec<u8>) {
     out.extend_from_slice(&position.to_le_bytes());
     out.extend_from_slice(&count.to_le_bytes());
     out.extend_from_slice(&(relations.len() as u32).to_le_bytes());
-    for i in 0..RESERVED_RELATIONS_MAX {
+    for i in 0..RELATIONS_MAX {
         let relation = relations.get(i).copied().unwrap_or(0);
         out.extend_from_slice(&relation.to_le_bytes());
     }
@@ -246,7 +245,7 @@ fn decode_turn(mut row: &[u8]) -> Result<(MemberId, ReservationState), DecodeErr
     let (position, count) = (number::<u64>(&mut row)?, number::<u32>(&mut row)?);
     let length = number::<u32>(&mut row)? as usize;
     let mut relations = Vec::new();
-    for i in 0..RESERVED_RELATIONS_MAX {
+    for i in 0..RELATIONS_MAX {
         match number::<u32>(&mut row)? {
             relation if i < length => relations.push(relation),
             0 => {}

@@ -1,4 +1,4 @@
-//! Certification in a group that locks across members.
+//! What the locks of a transaction mean for its certification.
 //!
 //! Some keys stand for more than a transaction has used: for a whole relation, or for all equal
 //! rows. They meet transactions with which there is no real conflict. Certification overlooks
@@ -10,11 +10,12 @@ use super::pins::{PinStep, Refusal};
 use super::replicated::Replicated;
 use crate::changeset::Key;
 use crate::changeset::header::{
-    FLAG_DETACHED, FLAG_LOCKS_LISTED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA,
-    FLAG_STRICT, FLAG_TABLES_COVERED, Header, ISOLATION_SERIALIZABLE,
+    FLAG_DETACHED, FLAG_LOCKS_LISTED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_SCHEMA,
+    FLAG_TABLES_COVERED, Header, ISOLATION_SERIALIZABLE,
 };
 use crate::ids::{FIRST_NORMAL_OID, Gid};
 use crate::locks::directory::Claim;
+use crate::past::verdicts;
 use crate::writeset::database::scoped_hash;
 use crate::writeset::footprint::{Access, Footprint, is_read, reshaped};
 use crate::writeset::hash::{KeyHash, What};
@@ -62,7 +63,7 @@ impl Replicated {
     }
 
     fn has_lost_locks(&self, header: &Header, claim: Option<Claim>) -> bool {
-        claim.is_some_and(|claim| self.directory.fences(header.origin, claim))
+        self.mode.has_locks() && claim.is_some_and(|c| self.directory.fences(header.origin, c))
     }
 
     /// Certifies a delivered changeset that is not fenced.
@@ -82,7 +83,7 @@ impl Replicated {
         let keys = keys.map(self.narrowing(&header, claim));
         let verdict = self.certify((&header, step), keys.clone(), digest_gids)?;
         // A prepared transaction keeps no lock on a table that it has only read.
-        let may_reshape = header.flags & FLAG_SCHEMA != 0 && self.has_rules();
+        let may_reshape = header.flags & FLAG_SCHEMA != 0 && self.mode.has_rules();
         if may_reshape && let Verdict::Pass { gid, .. } = verdict {
             for whole in reshaped(header.database_number(), keys) {
                 self.pins.widen_reads(whole);
@@ -90,7 +91,7 @@ impl Replicated {
             }
         }
         if let Verdict::Pass { gid, .. } = verdict
-            && self.directory.is_on
+            && self.mode.has_locks()
         {
             match unlocked {
                 Unlocked::Nothing => {}
@@ -155,7 +156,7 @@ impl Replicated {
         let has = |flag| header.flags & flag != 0;
         // Pins outlast locks: those that PREPARE gives up, and those of a fencing token that
         // expires.
-        if has(FLAG_STRICT) {
+        if !verdicts::trusts_claim_of_pins(header) {
             if self.has_lost_locks(header, claim) {
                 return Unlocked::All;
             }
@@ -172,8 +173,8 @@ impl Replicated {
         }
         if !has(FLAG_DETACHED) && !covers_tables(header, claim) {
             // A transaction that only notifies, for example, has had no lock to ask for.
-            let spares_tables =
-                has(FLAG_RISING_TIME) && keys.all(|key| key.relation < FIRST_NORMAL_OID);
+            let spares_tables = !verdicts::uncovers_all_tables(header)
+                && keys.all(|key| key.relation < FIRST_NORMAL_OID);
             return match spares_tables {
                 true => Unlocked::Catalogs,
                 false => Unlocked::All,
@@ -194,8 +195,9 @@ impl Replicated {
         claim: Option<Claim>,
     ) -> impl Fn(Key) -> Key + Clone + use<> {
         let directory = &self.directory;
-        let has_waited =
-            directory.is_on && covers_tables(header, claim) && claim.is_some_and(|c| c.has_waited);
+        let has_waited = self.mode.has_locks()
+            && covers_tables(header, claim)
+            && claim.is_some_and(|c| c.has_waited);
         let from = if has_waited {
             directory.uncovered
         } else {
@@ -208,8 +210,8 @@ impl Replicated {
             from.max(self.catalogs_uncovered)
         };
         let (floor, snapshot) = (self.floor(), header.snapshot_gid);
-        let is_strict = header.flags & FLAG_STRICT != 0;
-        let has_rules = self.has_rules();
+        let is_strict = !verdicts::shares_unguarded_rows(header);
+        let has_rules = self.mode.has_rules();
         move |mut key| {
             let is_of_catalog = key.relation < FIRST_NORMAL_OID;
             let is_guarded = key.lock_gid

@@ -17,21 +17,19 @@ pub mod questions;
 mod reference;
 pub mod replicated;
 pub mod reports;
-mod reservation;
 pub mod reshapes;
 pub mod ruling;
-pub mod stamp;
 mod summary;
 #[cfg(test)]
 mod tests;
 
 pub use checkpoint::DecodeError;
-pub use reservation::Reservations;
 pub use summary::Source;
 
 use crate::bounds;
 use crate::changeset::Key;
 use crate::ids::{Gid, MemberId};
+use crate::past::reservation::Reservations;
 use crate::writeset::key::{
     BEFORE_FIRST, KEY_BLIND, KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_PLAIN, KEY_READ,
     KEY_WRITES_ONLY,

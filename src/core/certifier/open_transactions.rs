@@ -1,8 +1,9 @@
 //! Open transactions: their fragments are ordered, and their changesets are not.
 //!
 //! This state depends on the total order alone. A checkpoint contains it, and the log is kept from
-//! the oldest fragment on. With the rules of releases before 0.6.0, no checkpoint is taken while a
-//! transaction is open, and further bounds end old ones; see [`Open::delivered`].
+//! the oldest fragment on. Without [`Mode::has_rules`](crate::past::mode::Mode::has_rules), no
+//! checkpoint is taken while a transaction is open, and further bounds end old ones; see
+//! [`Open::delivered`].
 
 use crate::changeset::fragment::{self, Counted, FragmentHead, FragmentList, FragmentsOf};
 use crate::codec::{Codec, fields};

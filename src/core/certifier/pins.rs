@@ -9,14 +9,14 @@ use super::summary::UNKNOWN_RELATION;
 use super::{Certifier, Source, Verdict};
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
-    FLAG_LOCKS_LISTED, FLAG_PINS, FLAG_PLAIN, FLAG_SCHEMA, FLAG_STRICT, Header,
-    ISOLATION_SERIALIZABLE,
+    FLAG_LOCKS_LISTED, FLAG_PINS, FLAG_PLAIN, FLAG_SCHEMA, Header, ISOLATION_SERIALIZABLE,
 };
 use crate::changeset::{Key, LockMode};
 use crate::codec::{Codec, fields, variants};
 use crate::ids::{FIRST_NORMAL_OID, Gid, Incarnation, MemberId};
 use crate::limits::{FOREIGN_COMMIT_MICROS, PINNED_KEYS_MAX};
 use crate::locks::key::Lock;
+use crate::past::verdicts;
 use crate::writeset::database::existence;
 use crate::writeset::footprint::Access;
 use crate::writeset::key::{
@@ -184,7 +184,7 @@ impl Pin {
         let is_serializable = header.isolation == ISOLATION_SERIALIZABLE;
         let writes = |flags| flags & (KEY_READ | KEY_LOCK_ONLY) == 0;
         // On a row, these flags rely on the group's lock, which a pinned transaction may lack.
-        let of_table = if header.flags & FLAG_STRICT == 0 {
+        let of_table = if verdicts::shares_unguarded_rows(header) {
             0
         } else {
             KEY_RELATION
@@ -208,7 +208,7 @@ enum Holder {
         name: Vec<u8>,
     },
     /// The member may fail, and never send its changeset. `since` is [`NO_TIME`], or the time in a
-    /// header of release 0.3.0.
+    /// header ([`verdicts::pins_by_time`]).
     Committing {
         member: MemberId,
         incarnation: Incarnation,
@@ -306,7 +306,7 @@ impl Pins {
             .map(|(gid, _)| *gid)
     }
 
-    /// Whether nothing is pinned by a transaction from before the rules of release 0.6.0.
+    /// Whether nothing is pinned by a transaction from before the certifier had a summary.
     #[must_use]
     pub fn are_all_placed(&self) -> bool {
         self.places.len() == self.holders.len()
@@ -452,7 +452,7 @@ impl Pins {
         Ok(verdict)
     }
 
-    /// Appends what the pins' own encoding lacks, because it is that of earlier releases.
+    /// Appends the places, which a checkpoint has apart from the pins.
     pub fn put_places(&self, out: &mut Vec<u8>) {
         Vec::from_iter(self.places.clone()).put(out);
     }
@@ -482,7 +482,7 @@ impl Pins {
                 member: header.origin,
                 incarnation: header.incarnation,
                 xid,
-                since: if header.flags & FLAG_STRICT == 0 {
+                since: if verdicts::pins_by_time(header) {
                     header.commit_ts
                 } else {
                     NO_TIME

@@ -5,7 +5,7 @@
 use super::{Certifier, Config, Verdict};
 use crate::changeset::{Key, LockMode};
 use crate::ids::{Gid, MemberId};
-use crate::limits::{RESERVATION_ENTRIES, RESERVED_RELATIONS_MAX};
+use crate::past::reservation::{RELATIONS_MAX, RESERVATION_ENTRIES};
 use crate::writeset::key::{
     KEY_BLIND, KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_PLAIN, KEY_READ, KEY_RELATION,
     KEY_WRITES_ONLY,
@@ -61,7 +61,7 @@ impl Reference {
         let may = last.is_none_or(|g| {
             g.to.is_some_and(|to| self.others(member, to, now) >= self.others(member, g.from, to))
         });
-        if may && !taken && (1..=RESERVED_RELATIONS_MAX).contains(&relations.len()) {
+        if may && !taken && (1..=RELATIONS_MAX).contains(&relations.len()) {
             self.grants.push(Grant {
                 member,
                 relations,

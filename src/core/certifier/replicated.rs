@@ -6,17 +6,20 @@ use super::open_transactions::{Bounds, FragmentPosition, Fragments, Open, OpenSt
 use super::parameters::GroupParameters;
 use super::pins::{PinStep, Pins, Refusal};
 use super::questions::Questions;
-use super::reports::{DigestPoint, Relations, Report, Role};
+use super::reports::{DigestPoint, Report, Role};
 use super::reshapes::Reshapes;
-use super::{Certifier, Config, Reservations, Source, Verdict};
+use super::{Certifier, Config, Source, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
-use crate::changeset::header::{FLAG_RISING_TIME, Header};
+use crate::changeset::header::Header;
 use crate::codec::Codec;
 use crate::column_version::{Counter, FIRST_MINOR};
 use crate::gcs::{Delivery, View};
 use crate::ids::{Gid, Incarnation, MemberId, MessageId};
-use crate::locks::directory::Directory;
+use crate::locks::directory::{Directory, Order};
+use crate::past::mode::Mode;
+use crate::past::{self, verdicts};
+use crate::release;
 use std::collections::BTreeMap;
 
 const MAGIC: u32 = 0x5047_5243;
@@ -30,8 +33,7 @@ const WITH_PINS: u32 = 0x100;
 const WITH_TIME: u32 = 0x200;
 /// Added once [`Replicated::catalogs_uncovered`] is set, which follows the time.
 const WITH_CATALOGS: u32 = 0x400;
-/// Added with the rules of release 0.6.0. The places of pins and the open transactions follow that
-/// GID.
+/// Added with [`Mode::has_rules`]. The places of pins and the open transactions follow that GID.
 const WITH_RULES: u32 = 0x800;
 /// Added once late writers have been able to pass. The questions follow the open transactions.
 const WITH_QUESTIONS: u32 = 0x1000;
@@ -39,6 +41,8 @@ const WITH_QUESTIONS: u32 = 0x1000;
 const WITH_RESHAPES: u32 = 0x2000;
 /// Added once columns get versions. The last one follows these changes.
 const WITH_COLUMN_VERSIONS: u32 = 0x4000;
+/// Added once the order names a level, which follows the last version.
+const WITH_LEVEL: u32 = 0x8000;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -61,9 +65,11 @@ pub struct Replicated {
     point: DigestPoint,
     open: Open,
     bounds: Bounds,
-    /// Whether the rules of release 0.6.0 hold.
-    has_rules: bool,
-    /// A checkpoint has it only if the group has ever locked across members.
+    /// The level that the order names, if it does.
+    level: Option<u8>,
+    /// It is [`Mode::CURRENT`] if there is a level.
+    pub(super) mode: Mode,
+    /// Fencing tokens, leases and homes.
     pub directory: Directory,
     /// The keys of prepared transactions.
     pub pins: Pins,
@@ -73,7 +79,7 @@ pub struct Replicated {
     pub reshapes: Reshapes,
     /// Set once all members have had a minor release with versions of columns.
     pub column_versions: Option<Counter>,
-    /// Time of the last commit with [`FLAG_RISING_TIME`]; 0 if there is none.
+    /// Time of the last commit; 0 if there is none.
     last_time: i64,
     /// The last commit for which others have waited in the tables of users, but not in catalogs.
     pub(super) catalogs_uncovered: Gid,
@@ -95,8 +101,6 @@ pub struct MemberEntry {
 /// What a group has from its beginning.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Birth {
-    /// Whether it locks across members.
-    pub has_locks: bool,
     /// The position in its founder's WAL, if that server gives versions to columns.
     pub column_versions: Option<Counter>,
 }
@@ -106,9 +110,7 @@ impl Birth {
     #[must_use]
     pub fn checkpoint(self, parameters: &GroupParameters) -> Vec<u8> {
         let mut state = Replicated::genesis(parameters);
-        if self.has_locks {
-            state.directory = Directory::switched_on();
-        }
+        state.raise_level(release::CURRENT);
         state.column_versions = self.column_versions;
         state.encode()
     }
@@ -131,7 +133,8 @@ impl Replicated {
             point: DigestPoint::default(),
             open: Open::default(),
             bounds: parameters.open,
-            has_rules: false,
+            level: None,
+            mode: Mode::default(),
             directory: Directory::default(),
             pins: Pins::default(),
             questions: Questions::default(),
@@ -142,15 +145,52 @@ impl Replicated {
         }
     }
 
-    /// Whether the rules of release 0.6.0 hold: the certifier has a summary, and open transactions
-    /// prevent no checkpoint.
-    pub fn has_rules(&self) -> bool {
-        self.has_rules
+    /// The lowest level that a member may have, as far as the order tells.
+    #[must_use]
+    pub fn level(&self) -> u8 {
+        self.level.unwrap_or(self.mode.level())
     }
 
-    /// Lets them hold from here on.
-    pub fn adopt_rules(&mut self) {
-        self.has_rules = true;
+    /// Whether the group is in the mode in which this release serves clients.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.mode == Mode::CURRENT && self.certifier.reservations.held().next().is_none()
+    }
+
+    /// Handles a delivered level. The first one ends whatever mode the group has had.
+    pub fn raise_level(&mut self, level: u8) {
+        self.level = self.level.max(Some(level));
+        let last_gid = self.last_gid();
+        self.mode.leave_behind(&mut self.directory, last_gid);
+        self.certifier.reservations = Default::default();
+        self.adopt_rules();
+    }
+
+    /// Handles a delivered message of an earlier release.
+    pub fn recall(&mut self, from: MemberId, message: past::message::Message) {
+        use past::message::Message::{Release, Reserve, Rules, Switch, Update};
+        let (last_gid, is_member) = (self.last_gid(), self.members.contains_key(&from));
+        let reservations = &mut self.certifier.reservations;
+        match message {
+            _ if self.level.is_some() => {}
+            Reserve(relations) => reservations.reserve(from, &relations, self.seq),
+            Release(member, position) => reservations.release(member, position),
+            Rules => self.adopt_rules(),
+            Switch(_) | Update(_) if !is_member => {}
+            Switch(is_on) => self.mode.switch(is_on, &mut self.directory, last_gid),
+            Update(edition) => self.mode.update(edition, &mut self.directory),
+        }
+    }
+
+    /// Handles a delivered change of the directory.
+    pub fn change_directory(&mut self, from: MessageId, order: Order) {
+        if self.members.contains_key(&from.member) && self.mode.has_locks() {
+            (self.directory).apply((from.member, from.incarnation), order);
+        }
+    }
+
+    fn adopt_rules(&mut self) {
+        self.mode.adopt_rules();
         self.bounds = self.bounds.beside_checkpoints();
         self.certifier.begin_summary();
     }
@@ -197,7 +237,7 @@ impl Replicated {
     }
 
     fn allows_checkpoint(&self) -> bool {
-        self.has_rules || self.open.is_empty()
+        self.mode.has_rules() || self.open.is_empty()
     }
 
     /// Returns the places of the fragments of a delivered changeset, or `None` if one was not kept.
@@ -394,27 +434,18 @@ impl Replicated {
 
     /// Gives a changeset that has passed the time of its commit.
     pub fn commit_time(&mut self, header: &Header) -> i64 {
-        if header.flags & FLAG_RISING_TIME == 0 {
+        if verdicts::keeps_own_time(header) {
             return header.commit_ts;
         }
         self.last_time = header.commit_ts.max(self.last_time.saturating_add(1));
         self.last_time
     }
 
-    /// Handles a delivered reservation.
-    pub fn reserve(&mut self, member: MemberId, relations: Relations) {
-        let relations: Vec<u32> = relations.into_iter().filter(|r| *r != 0).collect();
-        (self.certifier.reservations).reserve(member, &relations, self.seq);
-    }
-
-    /// The reservations of all members.
-    pub fn reservations(&self) -> &Reservations {
-        &self.certifier.reservations
-    }
-
-    /// The reservations, for a delivery that ends one.
-    pub fn reservations_mut(&mut self) -> &mut Reservations {
-        &mut self.certifier.reservations
+    /// Notes that a changeset has been certified, which may end a reservation.
+    pub(super) fn end_reservation(&mut self, header: &Header) {
+        if verdicts::ends_reservation(header) {
+            self.certifier.reservations.end(header.origin);
+        }
     }
 
     /// Handles a delivered report of positions.
@@ -451,10 +482,11 @@ impl Replicated {
         let parts = flag(has_pins, WITH_PINS)
             | flag(has_time, WITH_TIME)
             | flag(has_catalogs, WITH_CATALOGS)
-            | flag(self.has_rules, WITH_RULES)
+            | flag(self.mode.has_rules(), WITH_RULES)
             | flag(!self.questions.is_unused(), WITH_QUESTIONS)
             | flag(!self.reshapes.is_unused(), WITH_RESHAPES)
-            | flag(self.column_versions.is_some(), WITH_COLUMN_VERSIONS);
+            | flag(self.column_versions.is_some(), WITH_COLUMN_VERSIONS)
+            | flag(self.level.is_some(), WITH_LEVEL);
         (version | parts).put(&mut out);
         if has_pins {
             self.pins.put(&mut out);
@@ -465,7 +497,7 @@ impl Replicated {
         if has_catalogs {
             self.catalogs_uncovered.put(&mut out);
         }
-        if self.has_rules {
+        if self.mode.has_rules() {
             self.pins.put_places(&mut out);
             self.open.put(&mut out);
         }
@@ -478,6 +510,7 @@ impl Replicated {
         if let Some(Counter(last)) = self.column_versions {
             last.put(&mut out);
         }
+        out.extend(self.level);
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
         }
@@ -498,9 +531,7 @@ impl Replicated {
         self.certifier.encode(&mut out);
         let length = (out.len() - start) as u64;
         out[start - 8..start].copy_from_slice(&length.to_le_bytes());
-        if self.directory.version != 0 {
-            out.extend(self.directory.encode());
-        }
+        self.mode.put_with(&self.directory, &mut out);
         out.extend_from_slice(&crc32fast::hash(&out).to_le_bytes());
         out
     }
@@ -552,7 +583,12 @@ impl Replicated {
             Some(_) => Some(Counter(u64::get(from).ok_or_else(damaged)?)),
             None => None,
         };
-        let parts = WITH_PINS
+        let level = match version.filter(|version| version & WITH_LEVEL != 0) {
+            Some(_) => Some(u8::get(from).ok_or_else(damaged)?),
+            None => None,
+        };
+        let parts = WITH_LEVEL
+            | WITH_PINS
             | WITH_TIME
             | WITH_CATALOGS
             | WITH_RULES
@@ -581,6 +617,7 @@ impl Replicated {
         }
         Ok(Replicated {
             referred: open.kept(replicated.since_checkpoint),
+            level,
             open,
             pins,
             questions,
@@ -625,10 +662,7 @@ impl Replicated {
         let digests = Digests::decode(from)?;
         let length = usize::try_from(u64::get(from)?).ok()?;
         let certifier = from.split_off(..length)?;
-        let directory = match *from {
-            [] => Directory::default(),
-            rest => Directory::decode(rest)?,
-        };
+        let (mode, directory) = Mode::get_with_directory(from)?;
         let config = Config {
             keys_max: parameters.keys_max,
         };
@@ -646,7 +680,8 @@ impl Replicated {
                     point,
                     open: Open::default(),
                     bounds: parameters.open,
-                    has_rules: false,
+                    level: None,
+                    mode,
                     directory,
                     pins: Pins::default(),
                     questions: Questions::default(),

@@ -1,10 +1,6 @@
 //! What members say of themselves in the total order.
 
 use crate::ids::Gid;
-use crate::limits::RESERVED_RELATIONS_MAX;
-
-/// OIDs of relations for a reservation; 0 means none.
-pub type Relations = [u32; RESERVED_RELATIONS_MAX];
 
 /// Positions of a member, as reported by itself. No value ever falls, even if the member restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -17,7 +13,7 @@ pub struct Report {
     pub flushed: Gid,
 }
 
-/// Whether a member applies changesets. Earlier releases send a zero here.
+/// Whether a member applies changesets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Role {
     /// It does, and its database may be open.

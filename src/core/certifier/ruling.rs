@@ -7,12 +7,10 @@ use super::questions::Roster;
 use super::replicated::Replicated;
 use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
-use crate::changeset::header::{
-    FLAG_DETACHED, FLAG_RESERVED, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT,
-    ISOLATION_SERIALIZABLE,
-};
+use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, ISOLATION_SERIALIZABLE};
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::locks::directory::Claim;
+use crate::past::verdicts;
 use crate::writeset::database::{existence, scoped};
 use crate::writeset::footprint::{Access, is_read, reshaped};
 use crate::writeset::key::KEY_READ;
@@ -97,10 +95,10 @@ impl Replicated {
         // from being forgotten, so helpers skip it instead.
         // One that has pinned its keys has pinned its database, too. It must pass even if its
         // snapshot lies below the floor, where this key could not be checked.
-        let is_promised = header.flags & FLAG_RISING_TIME != 0 && self.pins.is_held(header, step);
-        let exists =
-            ((database != 0 || header.flags & FLAG_STRICT != 0) && !detached && !is_promised)
-                .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
+        let is_promised =
+            !verdicts::rechecks_pinned_database(header) && self.pins.is_held(header, step);
+        let exists = (!verdicts::trusts_first_database(header) && !detached && !is_promised)
+            .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
         let keys = changeset.keys().map(scoped(database)).chain(exists);
         let widened = match header.isolation {
             ISOLATION_SERIALIZABLE => self.reshapes.widened(database, keys.clone()),
@@ -113,9 +111,7 @@ impl Replicated {
         let keys = keys.chain(widened.iter().copied().filter(move |_| !is_pinned));
         let checked = keys.clone().filter(|key| late.is_none() || !is_read(key));
         let verdict = self.judge((header, step), claim, checked, digest_gids);
-        if header.flags & FLAG_RESERVED != 0 {
-            self.reservations_mut().end(header.origin);
-        }
+        self.end_reservation(header);
         match (verdict, claim) {
             (Err(refusal), _) => Ruling::Refused(refusal),
             (Ok(Verdict::Pass { gid, depends_on }), _) => {
@@ -161,10 +157,10 @@ impl Replicated {
         overtaken
     }
 
-    /// Follows a change of the fencing tokens, or of the rules. If other members are asked from now
+    /// Follows a change of the fencing tokens, or of the mode. If other members are asked from now
     /// on, returns the questions that this closes.
     pub fn follow_roster(&mut self) -> Option<Vec<u64>> {
-        let is_on = self.has_rules() && self.directory.mode().passes_late_writers();
+        let is_on = self.mode.passes_late_writers();
         let tokens = self.directory.fencing_tokens.iter();
         let roster: Roster = is_on.then(|| tokens.map(|(id, token)| (*id, token.since)).collect());
         let last_gid = self.last_gid();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::changeset::LockMode::{self, KeyShare, NoKeyUpdate, Share, Update};
-use crate::limits::RESERVATION_ENTRIES;
+use crate::past::reservation::RESERVATION_ENTRIES;
 use crate::writeset::key::{KEY_BLIND, KEY_ORDER, KEY_READ, KEY_RELATION};
 
 fn key(hash: u64, mode: LockMode, flags: u8, lock_gid: u64) -> Key {

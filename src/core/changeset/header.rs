@@ -13,7 +13,7 @@ pub const VERSION: u8 = 4;
 pub const FLAG_LOCAL_EFFECTS: u16 = 1;
 /// The session waits until all members show the transaction. Each member reports it immediately.
 pub const FLAG_AWAITED: u16 = 2;
-/// The member's reservation was made for this transaction, and ends with it.
+/// Only stored changesets have it (`past/verdicts.rs`).
 pub const FLAG_RESERVED: u16 = 4;
 /// Helpers commit the changeset on all members, including its origin. No transaction of the origin
 /// does.
@@ -25,16 +25,14 @@ pub const FLAG_SCHEMA: u16 = 32;
 pub const FLAG_FURTHER: u16 = 64;
 /// A message among the entries pins the keys, or ends their pins (`certifier/pins.rs`).
 pub const FLAG_PINS: u16 = 128;
-/// All members know the rules that `certifier/claims.rs` and `certifier/pins.rs` tie to this
-/// flag. A changeset without it must get the verdict that release 0.3.0 has given it.
+/// Every new changeset has it. `past/verdicts.rs` has the rules for stored ones without it.
 pub const FLAG_STRICT: u16 = 256;
 /// The transaction is not SERIALIZABLE, and has not changed the schema. Those that are may have
 /// read what it overwrites.
 pub const FLAG_PLAIN: u16 = 512;
 /// The changeset changes the log of group ids (`xact_log/message.rs`).
 pub const FLAG_GROUP_XID: u16 = 1024;
-/// The commit gets a later time than every earlier one with this flag. Without it, it gets
-/// [`Header::commit_ts`]. The flag also says that all members know the verdicts of release 0.5.0.
+/// Like [`FLAG_STRICT`]. The commit gets a later time than every earlier one.
 pub const FLAG_RISING_TIME: u16 = 2048;
 /// The claim of this schema change covers the tables of users, though not the catalogs.
 pub const FLAG_TABLES_COVERED: u16 = 4096;

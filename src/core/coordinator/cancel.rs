@@ -2,7 +2,7 @@
 //! it to any of them.
 //!
 //! A frame is [`FIRST_BYTE`] and a ticket u64. The request adds the process i32 and its secret key;
-//! the answer has no more. Earlier releases drop them.
+//! the answer has no more.
 
 use crate::gcs::side::Side;
 use crate::ids::MemberId;

@@ -1,9 +1,5 @@
-//! The oldest release among the members. A member must not send a changeset that another member
-//! can't read.
-//!
-//! Each message tells the capabilities of its sender. During a rolling upgrade all members write
-//! the format of the older release. Once the last member is upgraded, they write the new format,
-//! and that is final (`group_file`).
+//! What all members can do: their lowest level, and the largest changeset that they have room for.
+//! Each message tells the capabilities of its sender.
 //!
 //! After a restart a member may run another release, and it does not know the capabilities of the
 //! others. So it announces its own, and the others announce theirs again.
@@ -50,13 +46,13 @@ impl PeerCapabilities {
         self.is_new
     }
 
-    /// The capabilities that all members of a view have. A member that has not announced any may
-    /// run an earlier release.
+    /// The capabilities that all members of a view have. A member that has not announced any has
+    /// level 0.
     pub fn common(&self, view: &View) -> Capabilities {
         let said = |id: &MemberId| self.members.get(id).map(|m| m.1).unwrap_or_default();
         let all = || view.members.iter().map(|m| said(&m.id));
         Capabilities {
-            features: all().map(|c| c.features).min().unwrap_or(0),
+            level: all().map(|c| c.level).min().unwrap_or(0),
             changeset_kb: (all().map(|c| c.changeset_kb).filter(|kb| *kb > 0))
                 .min()
                 .unwrap_or(0),
@@ -90,9 +86,9 @@ mod tests {
         }
     }
 
-    fn can(features: u8, changeset_kb: u32) -> Capabilities {
+    fn can(level: u8, changeset_kb: u32) -> Capabilities {
         Capabilities {
-            features,
+            level,
             changeset_kb,
         }
     }
@@ -105,7 +101,7 @@ mod tests {
         assert_eq!(heard.common(&view(&[1, 2])), can(0, 100));
         heard.delivered(from(2, 1), can(1, 50));
         assert_eq!(heard.common(&view(&[1, 2])), can(1, 50));
-        // Member 1 restarts with an earlier release.
+        // Member 1 restarts with a lower level.
         heard.delivered(from(1, 2), can(0, 0));
         assert_eq!(heard.common(&view(&[1, 2])), can(0, 50));
         assert_eq!(heard.common(&view(&[2])), can(1, 50));

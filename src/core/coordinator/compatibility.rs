@@ -3,20 +3,14 @@
 
 use super::message::VERSION;
 use crate::bounds;
-use crate::gcs::egcs::kind::{self, ByLibrary};
-use crate::mode::Release;
+use crate::gcs::egcs::kind;
 
-/// Version and patch set of the oldest release that is compatible with this one, in both
-/// directions.
-///
-/// Set the current values here after a change to the hashes of keys, the certification rules or the
-/// storage of rows. Members of incompatible releases refuse to connect. A mere addition to
-/// changesets waits for a [`Release`] instead.
-const COMPATIBLE_SINCE: (&str, &str) = ("0.1.0", "cbf6806c86921b28");
+/// Two words of every fingerprint. They tell nothing, but members that meet must have the same.
+const PRODUCT: (&str, &str) = ("0.1.0", "cbf6806c86921b28");
 
 /// PostgreSQL's major version. Rows of catalogs travel as they are, so a group has only one.
 const MAJOR: u16 = 18;
-/// Fingerprints don't name this one, so that they stay those of earlier releases.
+/// Fingerprints don't name this one.
 const FIRST_MAJOR: u16 = 18;
 
 /// The properties as a text, which members compare when they connect. The parameters are the
@@ -27,7 +21,7 @@ pub fn fingerprint(libc: &str, icu: &str) -> String {
 }
 
 fn of_format(version: u8, major: u16, libc: &str, icu: &str) -> String {
-    let (release, patches) = COMPATIBLE_SINCE;
+    let (release, patches) = PRODUCT;
     let mut rest = format!(
         "postgres_r {release} format {version} patches {patches} {} {}-endian",
         std::env::consts::ARCH,
@@ -44,16 +38,6 @@ fn of_format(version: u8, major: u16, libc: &str, icu: &str) -> String {
         rest += &format!(" with the small bounds of seed {seed}");
     }
     kind::join(&rest, [libc, icu])
-}
-
-/// What a member sends in its handshakes, in a group whose members all have these `features`.
-#[must_use]
-pub fn needs(fingerprint: &str, used: ByLibrary<bool>, features: u8) -> u64 {
-    if Release::of(features) >= Release::V0_3 {
-        kind::needs(fingerprint, used)
-    } else {
-        kind::kind(fingerprint)
-    }
 }
 
 #[cfg(test)]
@@ -74,6 +58,7 @@ mod tests {
             kind: kind(fingerprint),
             fingerprint: fingerprint.to_owned(),
             secrets: vec![[5; SECRET_BYTES]],
+            takes_previous: false,
         };
         let (_, hello) = Handshake::dial(local(1, first), MemberId(2), [1; NONCE_BYTES]);
         let mut second = Handshake::accept(local(2, second), [2; NONCE_BYTES]);

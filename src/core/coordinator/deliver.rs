@@ -15,13 +15,12 @@ use crate::certifier::replicated::Replicated;
 use crate::certifier::ruling::{Ruling, Submission};
 use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
-use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_DETACHED, FLAG_RESERVED, FLAG_SCHEMA, ISOLATION_SERIALIZABLE,
-};
+use crate::changeset::header::{FLAG_AWAITED, FLAG_DETACHED, FLAG_SCHEMA, ISOLATION_SERIALIZABLE};
 use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId, MessageId};
-use crate::mode::Release;
+use crate::locks::enclosed::Decision;
+use crate::past::verdicts;
 use crate::writeset::database::{DATABASES, concerns_logins};
 use crate::writeset::read_set::searched;
 use bytes::Bytes;
@@ -91,7 +90,7 @@ impl Coordinator {
         if (id.member, id.incarnation) == (self.config.me, self.config.incarnation) {
             own = self.in_flight.delivered(id.number);
             let wrong = match &own {
-                Some(own) if own.payload().equals(&delivery.payload) => None,
+                Some(own) if message::is_delivery_of(own.payload(), &delivery.payload) => None,
                 Some(_) => Some("with other content: a copy of this server has been at work"),
                 None => Some("out of its turn"),
             };
@@ -102,10 +101,10 @@ impl Coordinator {
         }
         match message::parse(&delivery.payload) {
             Ok(Message::Changeset(report, bytes)) => {
-                // Only a member of release 0.4.0 waits for the verdict on a stamped changeset.
-                let stamp = message::stamp(&delivery.payload);
-                if stamp.is_none_or(|stamp| stamp.is_valid(&self.replicated.directory)) {
-                    self.changeset(&delivery, bytes, own.and_then(Own::into_worker), out);
+                let own = own.and_then(Own::into_worker);
+                match message::decision(&delivery.payload) {
+                    Some(decision) => self.enclosing(&delivery, decision, bytes, own, out),
+                    None => self.changeset(&delivery, bytes, own, out),
                 }
                 self.replicated.report(id.member, report);
             }
@@ -122,12 +121,12 @@ impl Coordinator {
                     return self.fail_until(RecoveryAction::Resync, reason, out);
                 }
             }
-            Ok(Message::Reserve(report, relations)) => {
+            Ok(Message::Past(report, message)) => {
                 self.replicated.report(id.member, report);
-                self.replicated.reserve(id.member, relations);
-                if own.is_some() {
-                    self.reserving.delivered(self.replicated.reservations());
-                }
+                let version = self.replicated.directory.version;
+                self.replicated.recall(id.member, message);
+                self.show_directory(version, out);
+                self.follow_roster(out);
             }
             Ok(Message::Fragment(report, head, bytes)) => {
                 self.replicated.report(id.member, report);
@@ -139,13 +138,11 @@ impl Coordinator {
                 {
                     let (base, may_begin) = (report.committed, self.state == GroupState::Online);
                     let source = (id.member, message::database(&delivery.payload));
-                    let insists = self.replicated.directory.mode().applies_large_ahead();
-                    self.dispatch.streamed.insists = insists;
                     self.dispatch
                         .stream_fragment(source, fragments, base, bytes, may_begin, out);
                     match first.map(|first| (first, self.dispatch.streamed.early(first))) {
                         // The origin may go on, but not commit.
-                        Some((first, StreamingState::Awaited)) if head.number == 0 || insists => {
+                        Some((first, StreamingState::Awaited)) => {
                             self.say_applied(first, Some(head.number), out)
                         }
                         Some((first, StreamingState::No)) if head.number == 0 => {
@@ -175,27 +172,19 @@ impl Coordinator {
             }
             Ok(Message::Locks(report, order)) => {
                 self.replicated.report(id.member, report);
-                let (version, gid) = (
-                    self.replicated.directory.version,
-                    self.replicated.last_gid(),
-                );
-                if self.replicated.members().contains_key(&id.member) {
-                    (self.replicated.directory).apply((id.member, id.incarnation), order, gid);
-                }
+                let version = self.replicated.directory.version;
+                self.replicated.change_directory(id, order);
                 self.show_directory(version, out);
-            }
-            Ok(Message::Release(report, member, position)) => {
-                self.replicated.report(id.member, report);
-                self.replicated.reservations_mut().release(member, position);
             }
             Ok(Message::Unpin(report, gid)) => {
                 self.replicated.report(id.member, report);
                 self.replicated.pins.unpin(gid);
             }
-            Ok(Message::Rules(report)) => {
+            Ok(Message::Level(report, level)) => {
                 self.replicated.report(id.member, report);
-                self.replicated.adopt_rules();
+                self.replicated.raise_level(level);
                 self.follow_roster(out);
+                self.check_level(out);
             }
             Ok(Message::Minor(report, minor)) => {
                 self.replicated.report(id.member, report);
@@ -249,6 +238,29 @@ impl Coordinator {
         self.counts.contention.contended += u64::from(is_contended(changeset, ruling));
     }
 
+    /// Handles a delivered changeset that has enclosed locks. Without them, it is skipped.
+    fn enclosing(
+        &mut self,
+        delivery: &Delivery,
+        decision: Decision,
+        bytes: Bytes,
+        own: Option<OwnWorker>,
+        out: &mut Vec<Effect>,
+    ) {
+        let (before, ticket) = (self.replicated.last_gid(), own.map(|own| own.ticket));
+        if decision.holds_in(&self.replicated.directory) {
+            self.changeset(delivery, bytes, own, out);
+        } else if let Decision::Refused { relation } = decision {
+            self.counts.contention.certified += 1;
+            self.counts.contention.contended += 1;
+            self.verdict(ticket, Outcome::Locked { relation }, out);
+        } else {
+            self.verdict(ticket, Outcome::AskFirst, out);
+        }
+        let (id, has_passed) = (delivery.id, self.replicated.last_gid() > before);
+        out.push(Effect::Enclosed { id, has_passed });
+    }
+
     /// Handles a delivered changeset. If it passes, and its worker on this member still waits, that
     /// worker commits it; otherwise a helper does.
     fn changeset(
@@ -284,9 +296,6 @@ impl Coordinator {
         if let Ruling::Accepted(accepted) = &mut ruling {
             self.overtaken(accepted, out);
         }
-        if header.flags & FLAG_RESERVED != 0 && !is_unjudged {
-            self.reserving.used(ticket);
-        }
         if let Some(of) = ahead.filter(|_| !matches!(ruling, Ruling::Late(_))) {
             self.replicated.drop_fragments(delivery.id, of);
         }
@@ -303,7 +312,7 @@ impl Coordinator {
             Ruling::Fenced => Err(Outcome::Fenced),
             Ruling::Unanswered => Err(Outcome::Dependent { relation: 0 }),
             Ruling::Refused(refusal) => Err(Outcome::Refused(refusal)),
-            Ruling::Reserved(relation, member) => Err(Outcome::Reserved { relation, member }),
+            Ruling::Reserved(relation, _) => Err(Outcome::Locked { relation }),
             Ruling::Conflict(relation, gid, origin) => Err(Outcome::Conflict {
                 relation,
                 gid,
@@ -324,7 +333,7 @@ impl Coordinator {
             let logins = changeset.keys().any(concerns_logins);
             out.push(Effect::CatalogsChange { gid, logins });
         }
-        if self.replicated.directory.is_on {
+        if self.upgrade.is_current {
             // The transaction of a hold goes on, and keeps its locks.
             let claim = claim.filter(|_| !matches!(step, Some(PinStep::Hold { .. })));
             out.push(Effect::Passed { gid, origin, claim });
@@ -414,7 +423,7 @@ impl Coordinator {
     /// positions.
     ///
     /// If much is delivered between two of them, this member takes additional ones, so that the log
-    /// before them can be removed. It may have to send one, so all members must be able to read it.
+    /// before them can be removed.
     fn end_of_entry(&mut self, out: &mut Vec<Effect>) {
         if self.last_index == 0 {
             return;
@@ -427,7 +436,9 @@ impl Coordinator {
         let state = if self.replicated.checkpoint_due(checkpoint_messages) {
             bounds::CHECKPOINT_EVERY_MESSAGES.note(true);
             self.replicated.checkpoint()
-        } else if self.replicated.is_long(checkpoint_bytes) && self.all_run(Release::V0_2) {
+        } else if self.replicated.is_long(checkpoint_bytes)
+            && !verdicts::has_only_regular_checkpoints(self.level())
+        {
             self.replicated.checkpoint_between()
         } else {
             return;
@@ -445,8 +456,10 @@ impl Coordinator {
     pub(super) fn show_directory(&mut self, before: u64, out: &mut Vec<Effect>) {
         let directory = &self.replicated.directory;
         if directory.version != before {
-            let copy = Box::new(directory.clone());
-            out.push(Effect::Directory(copy, self.replicated.last_gid()));
+            if self.upgrade.is_current && self.replicated.is_current() {
+                let copy = Box::new(directory.clone());
+                out.push(Effect::Directory(copy, self.replicated.last_gid()));
+            }
             self.follow_roster(out);
         }
     }
@@ -470,13 +483,6 @@ impl Coordinator {
             },
         };
         self.verdict(Some(who), outcome, out);
-    }
-
-    /// Whether all members have run this release or a later one.
-    pub(super) fn all_run(&mut self, release: Release) -> bool {
-        let common = self.heard.common(&self.view).features;
-        self.config.features = self.config.features.max(common);
-        Release::of(self.config.features) >= release
     }
 
     /// Replaces the state by a checkpoint. The checkpoint must not contain transactions that this
@@ -513,9 +519,9 @@ impl Coordinator {
         self.show_questions(out);
         self.in_flight.restored();
         self.waiting.restored(self.in_flight.last_sent());
-        self.reserving.restored();
         self.last_index = 0;
         self.follow_column_versions(out);
+        self.check_level(out);
     }
 
     fn caught_up(&mut self, out: &mut Vec<Effect>) {

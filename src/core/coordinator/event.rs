@@ -4,7 +4,7 @@ use super::message::Capabilities;
 use crate::certifier::open_transactions::OpenStats;
 use crate::certifier::parameters::GroupParameters;
 use crate::certifier::pins::Refusal;
-use crate::certifier::reports::{Relations, Role};
+use crate::certifier::reports::Role;
 use crate::changeset::LockMode;
 use crate::changeset::fragment::FragmentsOf;
 use crate::gcs::{self, Chunks, MemberInfo, Refused, View};
@@ -38,9 +38,8 @@ pub struct Config {
     pub joining: bool,
     /// Capabilities of this member.
     pub capabilities: Capabilities,
-    /// The level of the newest release that all members have run at some time. A server that joins
-    /// later must not run an older one.
-    pub features: u8,
+    /// The [level](crate::release) of the group, as this server has stored it.
+    pub level: u8,
     /// The minor release of this server's PostgreSQL.
     pub minor: u8,
     /// Parameters of the group and of this member.
@@ -91,8 +90,10 @@ pub enum Event {
         ticket: u64,
         /// The complete changeset.
         changeset: Chunks,
-        /// What it says about its locks, if the group locks across members.
+        /// What it says about its locks, if it belongs to a transaction.
         claim: Option<Claim>,
+        /// Whether an [enclosure](super::message::enclosure) precedes the changeset.
+        encloses: bool,
     },
     /// A worker sends a fragment ahead of its changeset. The answer is [`Outcome::Fragment`]. All
     /// fragments come before [`Event::Multicast`].
@@ -158,34 +159,6 @@ pub enum Event {
         ticket: u64,
         /// GID of the commit.
         gid: Gid,
-    },
-    /// A session that has lost several times asks for a reservation of relations. The answer is
-    /// that of [`Event::ReadBarrier`]. It comes when the request has been ordered, even if it was
-    /// not granted.
-    Reserve {
-        /// Process slot of the session.
-        worker: u32,
-        /// Number of the wait; no multicast has the same.
-        ticket: u64,
-        /// OIDs of the relations, at least one.
-        relations: Relations,
-        /// Whether the session waits while this member may not reserve anything.
-        waits: bool,
-    },
-    /// The transaction that needed the reservation is over and was not multicast.
-    Release {
-        /// Process slot of the session.
-        worker: u32,
-    },
-    /// A session waits until no other member has a reservation of the relation, to try its
-    /// transaction again. The answer is that of [`Event::ReadBarrier`].
-    AwaitFree {
-        /// Process slot of the session.
-        worker: u32,
-        /// Number of the wait; no multicast has the same.
-        ticket: u64,
-        /// OID of the relation.
-        relation: u32,
     },
     /// A session asks for a prepared transaction that holds a key. The answer is
     /// [`Outcome::Conflict`] with its GID, or [`Outcome::BarrierReached`] with the last GID.
@@ -297,6 +270,9 @@ pub enum Event {
     },
     /// [`gcs::TICK_MS`] has passed.
     Tick,
+    /// Comes once a tick. True if this member leads, and has no connection with a member of the
+    /// [previous release](crate::release::PREVIOUS).
+    LeadsOwnRelease(bool),
     /// This failed member claims the turn to resync, or gives it back; see
     /// [`crate::moving::resync`].
     ClaimResync(bool),
@@ -379,7 +355,7 @@ pub enum Effect {
     HasColumnVersions(u64),
     /// The directory of locks has changed, after this GID.
     Directory(Box<Directory>, Gid),
-    /// A changeset has passed in a group that locks across members.
+    /// A changeset has passed.
     Passed {
         /// Its GID.
         gid: Gid,
@@ -387,6 +363,14 @@ pub enum Effect {
         origin: MemberId,
         /// What it says about its locks.
         claim: Option<Claim>,
+    },
+    /// A message that has enclosed locks was delivered. If its changeset has passed,
+    /// [`Effect::Passed`] has come before.
+    Enclosed {
+        /// The message.
+        id: MessageId,
+        /// Whether it has.
+        has_passed: bool,
     },
     /// This member can't apply a changeset, for this reason. It goes on voting, but its state is
     /// [`GroupState::Failed`]. Its helpers and the sessions of its database must end.
@@ -505,13 +489,14 @@ pub enum Outcome {
         /// Member on which the other transaction ran.
         origin: MemberId,
     },
-    /// Another member has reserved a relation that the transaction writes (40001).
-    Reserved {
-        /// The relation, for the DETAIL.
+    /// Another member has a lock that the changeset has enclosed (40001).
+    Locked {
+        /// The relation of that lock, for the DETAIL.
         relation: u32,
-        /// Member that has the reservation.
-        member: MemberId,
     },
+    /// The changeset was skipped, because the leader has not granted the locks that it has
+    /// enclosed. The worker may ask for them, and send it again.
+    AskFirst,
     /// The transaction is a late writer, and has a second conflict (40001).
     Dependent {
         /// Relation of that conflict; 0 if one could only not be ruled out.
@@ -595,6 +580,10 @@ pub struct Stats {
     pub open_transactions: Vec<OpenStats>,
     /// Number of failures of helpers, including those with a later success.
     pub helper_errors: u64,
+    /// The [level](crate::release) of the group.
+    pub level: u8,
+    /// What an administrator must do about an upgrade, so that this member opens.
+    pub upgrade_step: Option<&'static str>,
     /// Capabilities that all members have.
     pub common: Capabilities,
     /// One row for each member, sorted by number.
@@ -608,8 +597,6 @@ pub struct PassiveStats {
     pub needs: Gid,
     /// Whether its log may still reach back to its data, so that it can try again.
     pub has_log: bool,
-    /// Whether all members read roles. Otherwise there are no turns and no copies.
-    pub takes_turns: bool,
     /// Whether its current claim of the turn is in the total order.
     pub is_claim_ordered: bool,
 }

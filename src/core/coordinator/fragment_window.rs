@@ -13,7 +13,7 @@ use super::message;
 use super::step::Coordinator;
 use crate::certifier::reports::Role;
 use crate::ids::MemberId;
-use crate::limits::{PACE_FIRST_TICKS, PACE_TICKS};
+use crate::limits::PACE_TICKS;
 use std::collections::BTreeMap;
 
 /// Number in a report which says that the member does not apply the transaction as a stream, or no
@@ -72,12 +72,6 @@ impl Coordinator {
             .filter(|m| m.voter && self.replicated.role(m.id) == Role::Applies)
             .map(|m| m.id)
             .filter(|id| *id != self.config.me);
-        let directory = &self.replicated.directory;
-        let silence =
-            |id| match directory.mode().applies_large_ahead() && directory.fencing_token(id) != 0 {
-                true => 0,
-                false => PACE_TICKS - PACE_FIRST_TICKS,
-            };
         let paced = self
             .flow_control
             .paced
@@ -86,7 +80,7 @@ impl Coordinator {
                 ticket,
                 ordered,
                 told: 0,
-                members: others.map(|id| (id, (0, silence(id)))).collect(),
+                members: others.map(|id| (id, (0, 0))).collect(),
             });
         paced.ordered = ordered;
         self.go_on(first, out);
@@ -132,8 +126,7 @@ impl Coordinator {
                 let directory = &self.replicated.directory;
                 paced.members.retain(|member, (_, ticks)| {
                     *ticks += 1;
-                    *ticks <= PACE_TICKS
-                        && !(directory.is_on && directory.fencing_token(*member) == 0)
+                    *ticks <= PACE_TICKS && directory.fencing_token(*member) != 0
                 });
             }
             self.go_on(first, out);

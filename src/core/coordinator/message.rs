@@ -6,7 +6,7 @@
 //! |---|---|
 //! | kind | u8 |
 //! | version | u8 |
-//! | [`Capabilities`] and [`Role`] of the sender | features u8, role u8, size u32 |
+//! | [`Capabilities`] and [`Role`] of the sender | level u8, role u8, size u32 |
 //! | [`Report`] of the sender | three u64 |
 //!
 //! The content follows the envelope:
@@ -15,34 +15,34 @@
 //! |---|---|
 //! | changeset | the changeset |
 //! | status | GID of the digest u64, digest u64 |
-//! | reservation | OIDs of the relations, u32 each, filled up with 0 to the maximum number |
-//! | release | member u64, position of its reservation in the order u64 |
 //! | unpin | GID of the changeset that has pinned its keys u64 |
 //! | fragment | the fragment, as in [`crate::changeset::fragment`] |
 //! | drop | worker u32, ticket u64 of the fragments that are not needed |
 //! | applied | position of a transaction's first fragment u64, number of its fragments that were streamed u64 |
 //! | swap | a message of a hot swap, as in [`crate::moving::swap::message`] |
 //! | claimed changeset | a [`Claim`], then the changeset |
-//! | stamped changeset, of release 0.4.0 | a [`Claim`], a [`Stamp`], a list of locks, then the changeset |
+//! | changeset with locks | a [`Claim`], a [`Decision`], a list of locks, then the changeset |
 //! | locks | an [`Order`] |
 //! | fragment of a further database | OID of the database u32, then the fragment |
-//! | rules | nothing |
 //! | no room | position of a transaction's first fragment u64 |
 //! | answer | position of a late changeset u64; 0 u8, or 1 u8 and the OID of a relation u32 |
 //! | late changeset, again | a [`Claim`], the position at which it has come first u64, then the changeset |
 //! | minor release | that of the sender's PostgreSQL u8 |
 //! | versions of columns | the highest one that a relation has u64 |
+//! | level | that of the group from here on u8 |
+//!
+//! [`past::message`] has the kinds that are only in stored logs.
 
-use crate::certifier::reports::{DigestPoint, Relations, Report, Role};
-use crate::certifier::stamp::Stamp;
+use crate::certifier::reports::{DigestPoint, Report, Role};
 use crate::changeset;
 use crate::changeset::fragment::{FRAGMENTS_OF_BYTES, FragmentHead, FragmentsOf, fragment_head};
 use crate::codec::Codec;
 use crate::gcs::Chunks;
-use crate::ids::{Gid, MemberId};
-use crate::limits::RESERVED_RELATIONS_MAX;
+use crate::ids::Gid;
 use crate::locks::directory::{Claim, Order};
+use crate::locks::enclosed::Decision;
 use crate::locks::key::Lock;
+use crate::past;
 use bytes::Bytes;
 
 /// Size of the envelope.
@@ -54,8 +54,6 @@ pub const STATUS_BYTES: usize = ENVELOPE_BYTES + 16;
 pub const VERSION: u8 = changeset::header::VERSION;
 const KIND_CHANGESET: u8 = 1;
 const KIND_STATUS: u8 = 2;
-const KIND_RESERVE: u8 = 3;
-const KIND_RELEASE: u8 = 4;
 const KIND_FRAGMENT: u8 = 5;
 const KIND_DROP: u8 = 6;
 const KIND_APPLIED: u8 = 7;
@@ -64,20 +62,23 @@ const KIND_CLAIMED: u8 = 9;
 const KIND_LOCKS: u8 = 10;
 const KIND_FRAGMENT_IN: u8 = 11;
 const KIND_UNPIN: u8 = 12;
-const KIND_STAMPED: u8 = 13;
-const KIND_RULES: u8 = 14;
+const KIND_ENCLOSING: u8 = 13;
 const KIND_NO_ROOM: u8 = 15;
 const KIND_ANSWER: u8 = 16;
 const KIND_AGAIN: u8 = 17;
 const KIND_MINOR: u8 = 18;
 const KIND_COLUMN_VERSIONS: u8 = 19;
-/// Earlier releases skip a kind that they don't know, but stop at a version that they don't know.
-/// So the kinds that no member may skip have this one.
-const VERSION_OF_RULES: u8 = VERSION | 0x80;
-const UNSKIPPABLE: [u8; 3] = [KIND_RULES, KIND_MINOR, KIND_COLUMN_VERSIONS];
+const KIND_LEVEL: u8 = 20;
+/// A member skips a kind that it does not know, but stops at a version that it does not know. So
+/// the kinds that no member may skip have this one.
+const VERSION_UNSKIPPABLE: u8 = VERSION | 0x80;
+const UNSKIPPABLE: [u8; 4] = [
+    past::message::KIND_RULES,
+    KIND_MINOR,
+    KIND_COLUMN_VERSIONS,
+    KIND_LEVEL,
+];
 
-const RESERVE_BYTES: usize = ENVELOPE_BYTES + 4 * RESERVED_RELATIONS_MAX;
-const RELEASE_BYTES: usize = ENVELOPE_BYTES + 16;
 const UNPIN_BYTES: usize = ENVELOPE_BYTES + 8;
 const NO_ROOM_BYTES: usize = ENVELOPE_BYTES + 8;
 const APPLIED_BYTES: usize = ENVELOPE_BYTES + 16;
@@ -86,12 +87,11 @@ const AGAIN_BYTES: usize = CLAIMED_BYTES + 8;
 const FRAGMENT_IN_BYTES: usize = ENVELOPE_BYTES + 4;
 const DROP_BYTES: usize = ENVELOPE_BYTES + FRAGMENTS_OF_BYTES;
 
-/// Capabilities of a member's release and of its configuration. Earlier releases send zeros here.
-/// So a newer one knows that it must write the older format while such a member is in the group.
+/// Capabilities of a member's release and of its configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Capabilities {
-    /// The [level](crate::mode::Release::level) of the member's release.
-    pub features: u8,
+    /// The [level](crate::release) of the member's release.
+    pub level: u8,
     /// Size of the largest changeset that the member has room for, in kilobytes; 0 if unknown.
     pub changeset_kb: u32,
 }
@@ -123,10 +123,6 @@ pub enum Message {
     Changeset(Report, Bytes),
     /// Positions and a digest without a changeset.
     Status(Report, DigestPoint),
-    /// Reserves these relations for the sender, so that no other member may write them.
-    Reserve(Report, Relations),
-    /// Ends the reservation of this member that was made at this position.
-    Release(Report, MemberId, u64),
     /// Ends the pins that a commit on foreign servers has had for too long, since this GID.
     Unpin(Report, Gid),
     /// A fragment of a transaction whose changeset follows later: its header, and the whole
@@ -141,8 +137,10 @@ pub enum Message {
     Swap(Report, Bytes),
     /// A change of the directory of locks.
     Locks(Report, Order),
-    /// All members run release 0.6.0 or a later one. Its rules hold from here on.
-    Rules(Report),
+    /// Servers below this level are kept out from here on.
+    Level(Report, u8),
+    /// A message that only earlier releases send.
+    Past(Report, past::message::Message),
     /// Ends the transaction whose first fragment has this position, because the sender has no room
     /// for the log that it keeps.
     NoRoom(Report, u64),
@@ -176,13 +174,17 @@ pub fn changeset(sender: impl Into<Sender>, changeset: Chunks) -> Chunks {
     enveloped(KIND_CHANGESET, sender, changeset)
 }
 
-/// Encodes [`Message::Changeset`] of a group that locks across members.
+/// Encodes [`Message::Changeset`] of a transaction that says something of its locks.
 #[must_use]
 pub fn claimed(sender: impl Into<Sender>, claim: Claim, changeset: Chunks) -> Chunks {
+    with_claim(KIND_CLAIMED, sender, claim, changeset)
+}
+
+fn with_claim(kind: u8, sender: impl Into<Sender>, claim: Claim, content: Chunks) -> Chunks {
     let mut out = [0; CLAIMED_BYTES];
-    envelope(&mut out, KIND_CLAIMED, sender);
+    envelope(&mut out, kind, sender);
     out[ENVELOPE_BYTES..].copy_from_slice(&claim.encode());
-    changeset.behind(Bytes::from_owner(out))
+    content.behind(Bytes::from_owner(out))
 }
 
 /// Encodes [`Message::Changeset`] for a late writer to whose question all members have agreed.
@@ -210,31 +212,56 @@ pub fn answer(sender: impl Into<Sender>, question: u64, objection: Option<u32>) 
     Bytes::from(out)
 }
 
-/// The stamp of a changeset that has one, and where the changeset begins.
-fn stamped(payload: &[u8]) -> Option<(Stamp, usize)> {
-    let mut rest = payload
-        .get(CLAIMED_BYTES..)
-        .filter(|_| payload[0] == KIND_STAMPED)?;
-    let stamp = Stamp::get(&mut rest)?;
-    Vec::<Lock>::get(&mut rest)?;
-    Some((stamp, payload.len() - rest.len()))
-}
-
-/// The stamp of a delivered changeset whose locks have travelled with it.
+/// What precedes a changeset that encloses these locks. The session writes it.
 #[must_use]
-pub fn stamp(payload: &[u8]) -> Option<Stamp> {
-    stamped(payload).map(|(stamp, _)| stamp)
+pub fn enclosure(locks: Vec<Lock>) -> Vec<u8> {
+    (Decision::Open {}, locks).encoded()
 }
 
-/// Encodes such a changeset, as release 0.4.0 does.
-#[cfg(test)]
-pub(super) fn with_stamp(claim: Claim, stamp: Stamp, locks: Vec<Lock>, changeset: &[u8]) -> Bytes {
-    let content = [&stamp.encoded(), &locks.encoded(), changeset].concat();
-    let mut payload = claimed(Report::default(), claim, content.into())
-        .joined()
-        .to_vec();
-    payload[0] = KIND_STAMPED;
-    payload.into()
+/// Encodes [`Message::Changeset`] from an [`enclosure`] that the changeset follows.
+#[must_use]
+pub fn enclosing(sender: impl Into<Sender>, claim: Claim, content: Chunks) -> Chunks {
+    with_claim(KIND_ENCLOSING, sender, claim, content)
+}
+
+/// The decision and the locks of a changeset that encloses some, and where the changeset begins.
+fn enclosed(payload: &[u8]) -> Option<(Decision, Vec<Lock>, usize)> {
+    let rest = payload.get(CLAIMED_BYTES..);
+    let mut rest = rest.filter(|_| payload[0] == KIND_ENCLOSING)?;
+    let (decision, locks) = Codec::get(&mut rest)?;
+    Some((decision, locks, payload.len() - rest.len()))
+}
+
+/// The leader's decision about the locks that a delivered changeset has enclosed.
+#[must_use]
+pub fn decision(payload: &[u8]) -> Option<Decision> {
+    enclosed(payload).map(|(decision, ..)| decision)
+}
+
+/// If a message encloses locks, returns it with a decision in their place. It keeps its changeset
+/// only if they are granted.
+pub fn decided(
+    payload: &Chunks,
+    decide: impl FnOnce(Claim, Vec<Lock>) -> Decision,
+) -> Option<Chunks> {
+    let payload = (payload.first() == Some([KIND_ENCLOSING])).then(|| payload.joined())?;
+    let (_, locks, at) = enclosed(&payload)?;
+    let decision = decide(claim(&payload)?, locks);
+    let mut head = payload[..CLAIMED_BYTES].to_vec();
+    (decision, Vec::<Lock>::new()).put(&mut head);
+    let changeset = matches!(decision, Decision::Granted { .. }).then(|| payload.slice(at..));
+    Some(Chunks::from(changeset.unwrap_or_default()).behind(head))
+}
+
+/// Whether a delivered payload is the one that was sent, or that with the leader's decision.
+#[must_use]
+pub fn is_delivery_of(sent: &Chunks, delivered: &[u8]) -> bool {
+    let revised = || {
+        decided(sent, |_, _| {
+            decision(delivered).unwrap_or(Decision::Open {})
+        })
+    };
+    sent.equals(delivered) || revised().is_some_and(|revised| revised.equals(delivered))
 }
 
 /// Encodes [`Message::Locks`].
@@ -316,15 +343,6 @@ pub fn status(sender: impl Into<Sender>, point: DigestPoint) -> Bytes {
     Bytes::from(out)
 }
 
-/// Encodes [`Message::Reserve`].
-#[must_use]
-pub fn reserve(sender: impl Into<Sender>, relations: Relations) -> Bytes {
-    let mut out = vec![0; ENVELOPE_BYTES];
-    envelope(&mut out, KIND_RESERVE, sender);
-    out.extend(relations.iter().flat_map(|r| r.to_le_bytes()));
-    Bytes::from(out)
-}
-
 /// Encodes [`Message::Unpin`].
 #[must_use]
 pub fn unpin(sender: impl Into<Sender>, gid: Gid) -> Bytes {
@@ -334,12 +352,17 @@ pub fn unpin(sender: impl Into<Sender>, gid: Gid) -> Bytes {
     Bytes::from(out)
 }
 
-/// Encodes [`Message::Rules`].
+/// Encodes [`Message::Level`].
 #[must_use]
-pub fn rules(sender: impl Into<Sender>) -> Bytes {
-    let mut out = vec![0; ENVELOPE_BYTES];
-    envelope(&mut out, KIND_RULES, sender);
-    Bytes::from(out)
+pub fn level(sender: impl Into<Sender>, level: u8) -> Bytes {
+    enveloped(KIND_LEVEL, sender, level.encoded().into()).joined()
+}
+
+/// Encodes [`Message::Past`].
+#[cfg(test)]
+pub(super) fn past(sender: impl Into<Sender>, message: &past::message::Message) -> Bytes {
+    let (kind, content) = message.encode();
+    enveloped(kind, sender, content.into()).joined()
 }
 
 /// Encodes [`Message::Minor`].
@@ -363,16 +386,6 @@ pub fn no_room(sender: impl Into<Sender>, first: u64) -> Bytes {
     Bytes::from(out)
 }
 
-/// Encodes [`Message::Release`].
-#[must_use]
-pub fn release(sender: impl Into<Sender>, member: MemberId, position: u64) -> Bytes {
-    let mut out = vec![0; RELEASE_BYTES];
-    envelope(&mut out[..ENVELOPE_BYTES], KIND_RELEASE, sender);
-    put(&mut out, ENVELOPE_BYTES, member.0.into());
-    put(&mut out, ENVELOPE_BYTES + 8, position);
-    Bytes::from(out)
-}
-
 /// Decodes a delivered payload. A changeset in the result shares the payload's memory.
 pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
     if payload.len() < ENVELOPE_BYTES {
@@ -386,6 +399,9 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
         committed: Gid(get(payload, 16)),
         flushed: Gid(get(payload, 24)),
     };
+    if let Some(message) = past::message::Message::parse(payload[0], &payload[ENVELOPE_BYTES..]) {
+        return Ok(Message::Past(report, message));
+    }
     match payload[0] {
         KIND_CHANGESET => Ok(Message::Changeset(report, payload.slice(ENVELOPE_BYTES..))),
         KIND_CLAIMED if claim(payload).is_some() => {
@@ -403,13 +419,15 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
         KIND_COLUMN_VERSIONS => Codec::decoded(&payload[ENVELOPE_BYTES..])
             .map(|highest| Message::ColumnVersions(report, highest))
             .ok_or(MessageError::Length(payload.len())),
-        KIND_STAMPED => (stamped(payload).filter(|_| claim(payload).is_some()))
-            .map(|(_, at)| Message::Changeset(report, payload.slice(at..)))
+        KIND_ENCLOSING => (enclosed(payload).filter(|_| claim(payload).is_some()))
+            .map(|(.., at)| Message::Changeset(report, payload.slice(at..)))
             .ok_or(MessageError::Length(payload.len())),
         KIND_LOCKS => Order::decode(&payload[ENVELOPE_BYTES..])
             .map(|order| Message::Locks(report, order))
             .ok_or(MessageError::Length(payload.len())),
-        KIND_RULES if payload.len() == ENVELOPE_BYTES => Ok(Message::Rules(report)),
+        KIND_LEVEL => Codec::decoded(&payload[ENVELOPE_BYTES..])
+            .map(|level| Message::Level(report, level))
+            .ok_or(MessageError::Length(payload.len())),
         KIND_NO_ROOM if payload.len() == NO_ROOM_BYTES => {
             Ok(Message::NoRoom(report, get(payload, ENVELOPE_BYTES)))
         }
@@ -420,22 +438,6 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
                 digest: get(payload, ENVELOPE_BYTES + 8),
             };
             Ok(Message::Status(report, point))
-        }
-        KIND_RESERVE if payload.len() == RESERVE_BYTES => {
-            let mut relations = Relations::default();
-            for (relation, bytes) in relations
-                .iter_mut()
-                .zip(payload[ENVELOPE_BYTES..].chunks(4))
-            {
-                *relation = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
-            }
-            Ok(Message::Reserve(report, relations))
-        }
-        // If the member's number is out of range, the message releases nothing.
-        KIND_RELEASE if payload.len() == RELEASE_BYTES => {
-            let member = u16::try_from(get(payload, ENVELOPE_BYTES)).unwrap_or(u16::MAX);
-            let position = get(payload, ENVELOPE_BYTES + 8);
-            Ok(Message::Release(report, MemberId(member), position))
         }
         KIND_UNPIN if payload.len() == UNPIN_BYTES => {
             Ok(Message::Unpin(report, Gid(get(payload, ENVELOPE_BYTES))))
@@ -464,10 +466,8 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
                 fragments,
             ))
         }
-        KIND_STATUS | KIND_RESERVE | KIND_RELEASE | KIND_DROP | KIND_APPLIED | KIND_CLAIMED
-        | KIND_UNPIN | KIND_RULES | KIND_NO_ROOM | KIND_AGAIN => {
-            Err(MessageError::Length(payload.len()))
-        }
+        KIND_STATUS | KIND_DROP | KIND_APPLIED | KIND_CLAIMED | KIND_UNPIN | KIND_NO_ROOM
+        | KIND_AGAIN => Err(MessageError::Length(payload.len())),
         kind => Err(MessageError::Kind(kind)),
     }
 }
@@ -476,8 +476,8 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
 #[must_use]
 pub fn capabilities(payload: &[u8]) -> Capabilities {
     match payload {
-        [_, VERSION | VERSION_OF_RULES, features, _, a, b, c, d, ..] => Capabilities {
-            features: *features,
+        [_, VERSION | VERSION_UNSKIPPABLE, level, _, a, b, c, d, ..] => Capabilities {
+            level: *level,
             changeset_kb: u32::from_le_bytes([*a, *b, *c, *d]),
         },
         _ => Capabilities::default(),
@@ -488,21 +488,22 @@ pub fn capabilities(payload: &[u8]) -> Capabilities {
 #[must_use]
 pub fn claim(payload: &[u8]) -> Option<Claim> {
     let bytes = payload.get(ENVELOPE_BYTES..CLAIMED_BYTES)?;
-    matches!(payload[0], KIND_CLAIMED | KIND_STAMPED | KIND_AGAIN).then(|| Claim::decode(bytes))?
+    matches!(payload[0], KIND_CLAIMED | KIND_ENCLOSING | KIND_AGAIN)
+        .then(|| Claim::decode(bytes))?
 }
 
 /// The role of the sender of a delivered payload.
 #[must_use]
 pub fn role(payload: &[u8]) -> Role {
     match payload {
-        [_, VERSION | VERSION_OF_RULES, _, role, ..] => Role::from(*role),
+        [_, VERSION | VERSION_UNSKIPPABLE, _, role, ..] => Role::from(*role),
         _ => Role::default(),
     }
 }
 
 fn version_of(kind: u8) -> u8 {
     match UNSKIPPABLE.contains(&kind) {
-        true => VERSION_OF_RULES,
+        true => VERSION_UNSKIPPABLE,
         false => VERSION,
     }
 }
@@ -516,7 +517,7 @@ fn envelope(out: &mut [u8], kind: u8, sender: impl Into<Sender>) {
     out.fill(0);
     out[0] = kind;
     out[1] = version_of(kind);
-    out[2] = capabilities.features;
+    out[2] = capabilities.level;
     out[3] = role as u8;
     out[4..8].copy_from_slice(&capabilities.changeset_kb.to_le_bytes());
     put(out, 8, report.horizon.0);
@@ -537,6 +538,7 @@ fn get(bytes: &[u8], at: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::MemberId;
     use crate::locks::key::{Mode, Space};
     use proptest::prelude::*;
 
@@ -568,27 +570,21 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_a_reservation_and_its_end() {
-        let relations = [1, 2, 3, 4, 5, 6, 7, 0x0102_0304];
-        let bytes = reserve(REPORT, relations);
-        assert_eq!(bytes.len(), RESERVE_BYTES);
-        assert_eq!(bytes[..2], [3, 4]);
-        #[rustfmt::skip]
-        assert_eq!(&bytes[ENVELOPE_BYTES..], &[
-            1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4, 0, 0, 0,
-            5, 0, 0, 0, 6, 0, 0, 0, 7, 0, 0, 0, 4, 3, 2, 1,
-        ]);
-        assert_eq!(parse(&bytes), Ok(Message::Reserve(REPORT, relations)));
-        let bytes = release(REPORT, MemberId(5), 0x0102);
-        assert_eq!(bytes[..2], [4, 4]);
-        #[rustfmt::skip]
-        assert_eq!(&bytes[ENVELOPE_BYTES..], &[
-            5, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0,
-        ]);
-        let expected = Message::Release(REPORT, MemberId(5), 0x0102);
-        assert_eq!(parse(&bytes), Ok(expected));
-        let short = bytes.slice(..RELEASE_BYTES - 1);
-        assert_eq!(parse(&short), Err(MessageError::Length(RELEASE_BYTES - 1)));
+    fn golden_bytes_of_earlier_releases() {
+        use past::message::Message::{Release, Reserve, Rules, Switch, Update};
+        let relations = [&[1, 0, 0, 0, 4, 3, 2, 1][..], &[0; 24]].concat();
+        let end = [5, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0];
+        for (head, content, wanted) in [
+            ([3, 4], &relations[..], Reserve(vec![1, 0x0102_0304])),
+            ([4, 4], &end, Release(MemberId(5), 0x0102)),
+            ([10, 4], &[1, 1], Switch(true)),
+            ([10, 4], &[10, 3], Update(3)),
+            ([14, 132], &[], Rules),
+        ] {
+            let envelope = &no_room(REPORT, 0)[2..ENVELOPE_BYTES];
+            let bytes = Bytes::from([&head, envelope, content].concat());
+            assert_eq!(parse(&bytes), Ok(Message::Past(REPORT, wanted)));
+        }
     }
 
     #[test]
@@ -601,10 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_the_rules_and_of_a_lack_of_room() {
-        let bytes = rules(REPORT);
-        assert_eq!((&bytes[..2], bytes.len()), (&[14, 132][..], ENVELOPE_BYTES));
-        assert_eq!(parse(&bytes), Ok(Message::Rules(REPORT)));
+    fn golden_bytes_of_a_lack_of_room() {
         let bytes = no_room(REPORT, 0x0102);
         assert_eq!(bytes[..2], [15, 4]);
         assert_eq!(bytes[ENVELOPE_BYTES..], [2, 1, 0, 0, 0, 0, 0, 0]);
@@ -647,7 +640,7 @@ mod tests {
     #[test]
     fn what_a_member_can_read_stands_where_earlier_releases_wrote_zeros() {
         let capabilities = Capabilities {
-            features: 7,
+            level: 7,
             changeset_kb: 0x0102_0304,
         };
         let sender = Sender {
@@ -702,25 +695,36 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_stamped_changesets() {
+    fn golden_bytes_of_changesets_that_enclose_locks() {
         let lock = Lock::new(Space(0x0102, 0), 3, Mode::Write);
-        let unstamped = &b"\0\x01\0\0\0\x02\x01\0\0\x03\0\0\0\0\0\0\0\x05rows"[..];
-        let granted = &b"\x01\x03\x02\0\0\0\0\0\0\0\0\0\0rows"[..];
-        for (wanted, locks, golden) in [
-            (Stamp::Missing {}, vec![lock], unstamped),
-            (Stamp::Granted { version: 0x0203 }, vec![], granted),
+        let content = [enclosure(vec![lock]), b"rows".to_vec()].concat();
+        let sent = enclosing(REPORT, Claim::default(), content.into());
+        let open = b"\0\x01\0\0\0\x02\x01\0\0\x03\0\0\0\0\0\0\0\x05rows";
+        assert_eq!(sent.joined()[..2], [13, 4]);
+        assert_eq!(sent.joined()[CLAIMED_BYTES..], open[..]);
+        let granted = b"\x01\x03\x02\0\0\0\0\0\0\0\0\0\0rows";
+        for (wanted, golden, rest) in [
+            (Decision::Granted { version: 0x0203 }, &granted[..], "rows"),
+            (
+                Decision::Refused { relation: 9 },
+                b"\x02\x09\0\0\0\0\0\0\0",
+                "",
+            ),
+            (Decision::Open {}, b"\0\0\0\0\0", ""),
         ] {
-            let bytes = with_stamp(Claim::default(), wanted, locks, b"rows");
-            assert_eq!(
-                (&bytes[..2], &bytes[CLAIMED_BYTES..]),
-                (&[13, 4][..], golden)
-            );
-            assert_eq!(stamp(&bytes), Some(wanted));
-            let changeset = Message::Changeset(Report::default(), "rows".into());
-            assert_eq!(parse(&bytes), Ok(changeset));
+            let decide = |_, locks: Vec<Lock>| {
+                assert_eq!(locks, [lock]);
+                wanted
+            };
+            let bytes = decided(&sent, decide).expect("it encloses locks").joined();
+            assert_eq!(&bytes[CLAIMED_BYTES..], golden);
+            assert_eq!(decision(&bytes), Some(wanted));
+            assert_eq!(parse(&bytes), Ok(Message::Changeset(REPORT, rest.into())));
+            assert!(is_delivery_of(&sent, &bytes));
         }
         let plain = claimed(REPORT, Claim::default(), granted.to_vec().into());
-        assert_eq!(stamp(&plain.joined()), None);
+        assert_eq!(decision(&plain.joined()), None);
+        assert!(!is_delivery_of(&sent, &plain.joined()));
     }
 
     #[test]
@@ -735,10 +739,10 @@ mod tests {
             parse(&Bytes::from(bytes.clone())),
             Err(MessageError::Length(STATUS_BYTES + 1))
         );
-        bytes[0] = 20;
+        bytes[0] = 21;
         assert_eq!(
             parse(&Bytes::from(bytes.clone())),
-            Err(MessageError::Kind(20))
+            Err(MessageError::Kind(21))
         );
         bytes[1] = 2;
         assert_eq!(parse(&Bytes::from(bytes)), Err(MessageError::Version(2)));
@@ -747,7 +751,7 @@ mod tests {
     proptest! {
         #[test]
         fn garbage_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = stamp(&[&[KIND_STAMPED], &bytes[..]].concat());
+            let _ = decision(&[&[KIND_ENCLOSING], &bytes[..]].concat());
             let _ = parse(&Bytes::from(bytes));
         }
 

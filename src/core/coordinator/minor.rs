@@ -2,7 +2,7 @@
 //! when all have one that knows them ([`crate::column_version`]).
 //!
 //! Each member announces its minor release in the total order. The announcement of the last one, or
-//! the removal of the last older one, begins the versions for good. A server with an older release
+//! the removal of the last older one, begins the versions for good. A server with an older one
 //! stops at that point of the order.
 
 use super::event::{Effect, Outcome};
@@ -11,7 +11,7 @@ use super::message;
 use super::step::Coordinator;
 use crate::column_version::{Counter, FIRST_MINOR};
 use crate::group_state::GroupState;
-use crate::mode::Release;
+use crate::release;
 
 /// Fails for a server whose minor release can't be in a group that has versions of columns.
 pub fn check_minor(minor: u8) -> Result<(), String> {
@@ -29,7 +29,7 @@ impl Coordinator {
         let own = self.replicated.members().get(&self.config.me);
         if own.is_some_and(|own| own.minor != self.config.minor)
             && self.may_send_status()
-            && self.all_run(Release::V0_7)
+            && self.replicated.level() > release::PREVIOUS
         {
             self.offer_status(message::minor(self.sender(), self.config.minor), out);
         }

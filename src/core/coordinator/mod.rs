@@ -18,10 +18,10 @@ mod multicast;
 mod passive;
 mod pin_expiry;
 mod pool;
-mod reserving;
 pub mod row_check;
 mod step;
 mod streaming;
+mod upgrade;
 mod waiting;
 
 pub use event::{

@@ -22,6 +22,7 @@ impl Coordinator {
         ticket: WorkerTicket,
         changeset: Chunks,
         claim: Option<Claim>,
+        encloses: bool,
         out: &mut Vec<Effect>,
     ) {
         if self.state != GroupState::Online || self.stopping {
@@ -29,6 +30,7 @@ impl Coordinator {
         }
         // The changeset is checked when it is delivered, here as on every member.
         let message = match claim {
+            Some(claim) if encloses => message::enclosing(self.sender(), claim, changeset),
             Some(claim) => message::claimed(self.sender(), claim, changeset),
             None => message::changeset(self.sender(), changeset),
         };
@@ -103,7 +105,7 @@ impl Coordinator {
         }
     }
 
-    /// Offers the next message about old pins or reservations, in place of a status message.
+    /// Offers the next message about old pins, in place of a status message.
     pub(super) fn offer_due(&mut self, out: &mut Vec<Effect>) {
         if !self.may_send_status() {
             return;
@@ -113,9 +115,6 @@ impl Coordinator {
         {
             let token = self.offer_status(message::unpin(self.sender(), gid), out);
             self.pin_expiry.offered(token, gid);
-        } else if let Some(due) = self.reserving.due() {
-            let token = self.offer_status(due.encode(self.sender()), out);
-            self.reserving.offered(token);
         }
     }
 
@@ -144,15 +143,11 @@ impl Coordinator {
                 );
                 self.in_flight.sent(token, id.number);
                 self.pin_expiry.sent(token);
-                if let Some(who) = self.reserving.sent(token) {
-                    self.waiting.sent_for(id.number, who);
-                }
                 self.offer_held(out);
             }
             // This may end before writes are refused; see `Availability`.
             Err(Refused::Busy | Refused::NotPrimary) => {
                 self.in_flight.hold_again(token);
-                self.reserving.not_sent(token);
                 self.waiting.engine_refuses(true);
             }
             Err(Refused::TooBig) => {

@@ -14,7 +14,6 @@ use super::step::Coordinator;
 use crate::certifier::reports::Role;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MessageId};
-use crate::mode::Release;
 
 /// This member's way into the passive role, and out of it.
 #[derive(Debug, Default)]
@@ -76,18 +75,13 @@ impl Coordinator {
         self.state == GroupState::Online || self.is_passive()
     }
 
-    fn all_read_roles(&self) -> bool {
-        let common = self.heard.common(&self.view).features;
-        self.config.features.max(common) >= Release::V0_3.level()
-    }
-
     fn ordered_role(&self) -> Role {
         self.replicated.role(self.config.me)
     }
 
     /// The role that this member's messages tell.
     pub(super) fn role(&self) -> Role {
-        if self.is_passive() && self.all_read_roles() {
+        if self.is_passive() {
             self.passive
                 .claim
                 .map_or(Role::Passive, |_| Role::Resyncing)
@@ -223,7 +217,6 @@ impl Coordinator {
             // another transaction in a copy. So the copy must have them all.
             needs: passive.needs?.max(passive.last_own),
             has_log: !passive.lacks_log,
-            takes_turns: self.all_read_roles(),
             is_claim_ordered: passive.is_claim_ordered,
         })
     }
@@ -237,9 +230,9 @@ pub fn concerns_passive(event: &Event) -> bool {
         Event::Gcs(_)
             | Event::Sent { .. }
             | Event::DropFragments { .. }
-            | Event::Release { .. }
             | Event::Progress { .. }
             | Event::Tick
+            | Event::LeadsOwnRelease(_)
             | Event::ClaimResync(_)
             | Event::NoRoomFor(_)
             | Event::RemoveMember(_)

@@ -19,7 +19,7 @@ pub enum Content {
         /// The table.
         relation: Oid,
     },
-    /// Takes the place of [`Content::Ask`] since release 0.6.0.
+    /// A question about a piece of a table.
     AskPiece(Piece),
     /// No more questions follow in any database.
     End,

@@ -12,7 +12,7 @@ use super::in_flight::{InFlight, WorkerTicket};
 use super::message::{self, Message, Sender};
 use super::passive::{PassiveState, concerns_passive};
 use super::pin_expiry::PinExpiry;
-use super::reserving::Reserving;
+use super::upgrade::Upgrade;
 use super::waiting::Waiting;
 use crate::bounds;
 use crate::certifier::replicated::Replicated;
@@ -20,7 +20,6 @@ use crate::certifier::reports::{DigestPoint, Report, Role};
 use crate::gcs::{MemberInfo, ReadError, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, Incarnation, MemberId};
-use crate::mode::Release;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -45,8 +44,8 @@ pub struct Coordinator {
     pub(super) dispatch: Dispatch,
     /// Sessions that wait for a stronger consistency than a prefix of the history.
     pub(super) waiting: Waiting,
-    /// Reservations of this member, and reservations that must end.
-    pub(super) reserving: Reserving,
+    /// The way of the group to this release.
+    pub(super) upgrade: Upgrade,
     /// Pins of foreign commits that must end.
     pub(super) pin_expiry: PinExpiry,
     /// Own changesets that are late, and questions that must end.
@@ -94,7 +93,7 @@ impl Coordinator {
             schema_gid: Gid::ZERO,
             in_flight: InFlight::default(),
             waiting: Waiting::default(),
-            reserving: Reserving::new(config.me),
+            upgrade: Upgrade::default(),
             pin_expiry: PinExpiry::default(),
             asking: Asking::default(),
             flow_control: FlowControl::default(),
@@ -159,10 +158,11 @@ impl Coordinator {
         self.progress.committed
     }
 
-    /// Whether all that commits from here on was written by release 0.6.0 or a later one.
+    /// Whether all that commits from here on has the keys that this release gives to index entries.
+    /// A transaction that was prepared before an upgrade may lack them.
     #[must_use]
     pub fn has_only_current_writers(&self) -> bool {
-        self.replicated.has_rules() && self.replicated.pins.are_all_placed()
+        self.upgrade.is_current && self.replicated.pins.are_all_placed()
     }
 
     /// Whether the core has work as soon as a helper finishes: changesets wait for a helper, or
@@ -197,6 +197,8 @@ impl Coordinator {
             apply_queue_bytes: self.dispatch.bytes(),
             in_flight: self.in_flight.changesets(),
             open_transactions: self.replicated.open(),
+            level: self.level(),
+            upgrade_step: self.upgrade_step(),
             common: self.heard.common(&self.view),
             members: (self.view.members.iter())
                 .map(|m| {
@@ -237,7 +239,8 @@ impl Coordinator {
                 ticket,
                 changeset,
                 claim,
-            } => self.multicast((worker, ticket), changeset, claim, out),
+                encloses,
+            } => self.multicast((worker, ticket), changeset, claim, encloses, out),
             Event::Fragment {
                 worker,
                 ticket,
@@ -281,28 +284,6 @@ impl Coordinator {
                 ticket,
                 gid,
             } => self.await_visible_everywhere((worker, ticket), gid),
-            Event::Reserve { worker, ticket, .. } | Event::AwaitFree { worker, ticket, .. }
-                if self.state != GroupState::Online || self.stopping =>
-            {
-                self.verdict(Some((worker, ticket)), Outcome::NotPrimary, out);
-            }
-            Event::Reserve {
-                worker,
-                ticket,
-                relations,
-                waits,
-            } => {
-                let all = self.replicated.reservations();
-                (self.reserving).reserve((worker, ticket), relations, waits, all, out);
-            }
-            Event::Release { worker } => {
-                (self.reserving).release(worker, self.replicated.reservations(), out);
-            }
-            Event::AwaitFree {
-                worker,
-                ticket,
-                relation,
-            } => self.reserving.await_free((worker, ticket), relation),
             Event::NextHolder {
                 worker,
                 ticket,
@@ -363,9 +344,10 @@ impl Coordinator {
             }
             Event::LogRead { seq, payload } => self.log_read(seq, payload, out),
             Event::Tick => self.tick(out),
+            Event::LeadsOwnRelease(is_alone) => self.upgrade_if_due(is_alone, out),
             Event::Lagging(lags) => self.flow_control.lags = lags,
             Event::NoRoomFor(first) => {
-                if self.replicated.has_rules() && self.may_send_status() {
+                if self.upgrade.is_current && self.may_send_status() {
                     self.offer_status(message::no_room(self.sender(), first), out);
                 }
             }
@@ -375,6 +357,9 @@ impl Coordinator {
             Event::Swap(content) => self.swap(&content, out),
             Event::Locks(order) => self.order(order, out),
             Event::StopGroup => self.stopping = true,
+        }
+        if !self.has_ended() {
+            self.follow_mode(out);
         }
         if !self.has_ended() {
             self.settle(out);
@@ -391,8 +376,6 @@ impl Coordinator {
         self.pace_settle(out);
         self.dispatch.run(self.progress.committed, out);
         self.open_if_ready(out);
-        let ordered = self.replicated.last_gid();
-        (self.reserving).settle(self.replicated.reservations(), ordered, out);
         self.offer_due(out);
         self.serve_waiting(out);
         if self.abandoned && self.has_applied_all() {
@@ -424,7 +407,7 @@ impl Coordinator {
         }
         if self.member_role == MemberRole::Witness && self.availability.may_send() {
             self.set_state(GroupState::Witness, out);
-        } else if self.may_open() {
+        } else if self.upgrade.is_current && self.may_open() {
             self.set_state(GroupState::Online, out);
             self.offer_held(out);
         }
@@ -435,6 +418,7 @@ impl Coordinator {
     fn opens_for_reads(&self) -> bool {
         matches!(self.state, GroupState::Recovering | GroupState::Joining)
             && self.has_joined()
+            && self.upgrade.is_current
             && self.availability.is_long_lost()
             && self.role() == Role::Applies
             && !self.is_passive()
@@ -523,13 +507,9 @@ impl Coordinator {
         }
         self.passive_tick(out);
         let is_online = self.state == GroupState::Online;
-        (self.reserving).tick(self.replicated.reservations(), is_online);
         self.pin_expiry.tick(&self.replicated.pins, is_online);
         self.age_questions(out);
         self.report_when_quiet(out);
-        if !self.replicated.has_rules() && self.may_send_status() && self.all_run(Release::V0_6) {
-            self.offer_status(message::rules(self.sender()), out);
-        }
         self.announce_minor(out);
         let stable = (self.restart_gid(), self.replicated.flushed_by_all());
         if stable != self.stable {
@@ -621,8 +601,6 @@ impl Coordinator {
             | Event::ReadBarrier { worker, ticket }
             | Event::OrderBarrier { worker, ticket }
             | Event::ColumnVersions { worker, ticket, .. }
-            | Event::Reserve { worker, ticket, .. }
-            | Event::AwaitFree { worker, ticket, .. }
             | Event::NextHolder { worker, ticket, .. }
             | Event::AwaitVisibleEverywhere { worker, ticket, .. } => {
                 self.verdict(Some((worker, ticket)), Outcome::NotPrimary, out);

@@ -49,7 +49,7 @@ struct StreamedApply {
     /// Number of applied fragments, and ticks since the origin was told.
     applied: u32,
     silent: u32,
-    /// Whether the helper began late or had to wait, and has not caught up yet. The origin doesn't
+    /// Whether the helper had to wait, and has not caught up yet. The origin doesn't
     /// wait for such a helper.
     behind: bool,
     /// The newest fragments, so that a helper that keeps up needs no reads of the log.
@@ -96,9 +96,6 @@ pub enum StreamingState {
 /// All transactions that helpers stream.
 #[derive(Debug, Default)]
 pub struct StreamedApplies {
-    /// Whether the group has the new defaults. Then any transaction waits for a helper, and its
-    /// origin also waits for one that begins late.
-    pub(super) insists: bool,
     applies: BTreeMap<u64, StreamedApply>,
     awaited: BTreeMap<u64, Awaited>,
     given_up: BTreeMap<u64, GivenUp>,
@@ -138,8 +135,8 @@ impl Dispatch {
     /// Handles a fragment of another member's transaction, the last one of `fragments`.
     ///
     /// The helper that waits for the fragment gets it. If no helper streams the transaction and
-    /// `may_begin` is true, a free one begins. With the old defaults, at most half of the helpers
-    /// stream rows. One helper is always kept for the next GID.
+    /// `may_begin` is true, a free one begins, or else the next one that gets free. One helper
+    /// is always kept for the next GID.
     pub fn stream_fragment(
         &mut self,
         (origin, database): (MemberId, u32),
@@ -156,7 +153,7 @@ impl Dispatch {
         let ordered = fragments.places.len() as u32;
         let number = ordered - 1;
         let is_known = self.streamed.schema_changes.contains(&first);
-        if self.streamed.insists && !is_known && begins_schema_change(&bytes) {
+        if !is_known && begins_schema_change(&bytes) {
             self.streamed.schema_changes.insert(first);
         }
         if let Some(awaited) = self.streamed.awaited.get_mut(&first) {
@@ -168,22 +165,7 @@ impl Dispatch {
             if !may_begin || again.is_some_and(|a| ordered < a) {
                 return;
             }
-            let insists = self.streamed.insists;
-            let has_room = insists || self.streamed.applies.len() < self.pool.ordinary / 2;
-            let helper = self.free_for_stream(database);
-            if let Some(helper) = helper.filter(|_| has_room) {
-                self.begin_stream(
-                    helper,
-                    first,
-                    origin,
-                    ordered,
-                    again.is_some() && !insists,
-                    out,
-                );
-            } else if insists
-                || begins_schema_change(&bytes)
-                || has_room && self.summon_for_stream(database, out)
-            {
+            let Some(helper) = self.free_for_stream(database) else {
                 let awaited = Awaited {
                     origin,
                     database,
@@ -192,9 +174,8 @@ impl Dispatch {
                 };
                 self.streamed.awaited.insert(first, awaited);
                 return;
-            } else {
-                return;
-            }
+            };
+            self.begin_stream(helper, first, origin, ordered, out);
         }
         let Some(apply) = self.streamed.applies.get_mut(&first) else {
             return;
@@ -253,7 +234,7 @@ impl Dispatch {
                 ..
             } = awaited;
             if let Some(helper) = self.free_for_stream(database) {
-                self.begin_stream(helper, first, origin, ordered, false, out);
+                self.begin_stream(helper, first, origin, ordered, out);
             } else {
                 self.summon_for_stream(database, out);
                 self.streamed.awaited.insert(first, awaited);
@@ -294,7 +275,6 @@ impl Dispatch {
         first: u64,
         origin: MemberId,
         ordered: u32,
-        behind: bool,
         out: &mut Vec<Effect>,
     ) {
         self.helpers[helper as usize] = Helper::Streaming(first);
@@ -308,7 +288,7 @@ impl Dispatch {
                 ordered,
                 applied: 0,
                 silent: 0,
-                behind,
+                behind: false,
                 recent: VecDeque::new(),
                 gid: None,
                 ended: false,
@@ -364,12 +344,7 @@ impl Dispatch {
         let mut due = Vec::new();
         // All helpers may have idle transactions. So an origin waits for one only in proportion to
         // the time for which its transaction would hold up all others.
-        for (first, awaited) in self
-            .streamed
-            .awaited
-            .iter_mut()
-            .filter(|_| self.streamed.insists)
-        {
+        for (first, awaited) in self.streamed.awaited.iter_mut() {
             awaited.ticks = awaited.ticks.saturating_add(1);
             let round = awaited.ticks / STREAM_REPORT_TICKS;
             if awaited.ticks.is_multiple_of(STREAM_REPORT_TICKS) && round <= awaited.ordered + 1 {
@@ -436,7 +411,7 @@ impl Dispatch {
         let again = self.streamed.given_up.get(&first).map_or(0, |g| g.again);
         let anew = apply.taken_back && is_open && apply.ordered >= again;
         if anew {
-            self.begin_stream(helper, first, apply.origin, apply.ordered, false, out);
+            self.begin_stream(helper, first, apply.origin, apply.ordered, out);
         }
         !anew
     }

@@ -55,11 +55,6 @@ impl Waiting {
         self.refused = refuses;
     }
 
-    /// Adds a session for which own message `number` was sent. This is the last message.
-    pub fn sent_for(&mut self, number: u64, who: WorkerTicket) {
-        self.ordered.push_back((number, who));
-    }
-
     /// Handles a restored checkpoint. It may cover the messages that were sent, so only a later one
     /// can serve the sessions.
     pub fn restored(&mut self, last_sent: u64) {
@@ -168,7 +163,6 @@ impl Coordinator {
 
     /// Refuses all readers, because this member can no longer order messages.
     pub(super) fn refuse_readers(&mut self, out: &mut Vec<Effect>) {
-        self.reserving.refuse_all(out);
         let waiting = &mut self.waiting;
         let ordered = std::mem::take(&mut waiting.ordered);
         let mut refused = std::mem::take(&mut waiting.asked);

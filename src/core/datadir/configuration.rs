@@ -44,6 +44,7 @@ const OWN: &[&str] = &[
     "replication_member_role",
     "replication_provider",
     "replication_read_lease",
+    "replication_resync",
     "replication_ssl_",
     "ssl_ca_file",
     "ssl_cert_file",
@@ -80,7 +81,7 @@ const TUNING: &[&str] = &[
     "replication_lock_buffers",
     "replication_log_keep_size",
     "replication_max_helpers",
-    // Data directories of earlier releases have no certificate.
+    // A data directory may have no certificate.
     "ssl",
     "wal_buffers",
 ];

@@ -4,7 +4,7 @@
 //! and have some that were dropped. It never has one that belongs to this server alone.
 //!
 //! The first line is `group TAG all` or `group TAG some`. Each other one has the numbers of an
-//! [`Entry`]. Earlier releases keep the name of one database here, and replace any other content.
+//! [`Entry`]. Any other content is ignored.
 
 use super::group_file::{DATABASES, replace};
 use crate::ids::GroupId;

@@ -47,8 +47,8 @@ const _: () = assert!(GROUP_NAME_BYTES_MAX < CRC_AT - NAME_AT);
 /// Content of the file.
 ///
 /// Encoding, little endian: magic u32, version u16, length of the name u16, group u64, gid u64,
-/// database u32, features u8, versions of columns u8, 0 u16, name (64 bytes, filled up with zeros),
-/// CRC32 of everything before it u32. Files of release 0.1.0 have features 0.
+/// database u32, level u8, versions of columns u8, 0 u16, name (64 bytes, filled up with zeros),
+/// CRC32 of everything before it u32.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct State {
     /// Random id of the group.
@@ -61,7 +61,7 @@ pub struct State {
     pub gid: Gid,
     /// The level of the release whose formats the group uses (`mode.rs`). All members could
     /// read them when they were enabled, so a member that joins must too.
-    pub features: u8,
+    pub level: u8,
     /// Whether the group gives versions to columns, so that a member must know them.
     pub has_column_versions: bool,
 }
@@ -107,7 +107,7 @@ impl State {
         b[8..16].copy_from_slice(&self.group.0.to_le_bytes());
         b[16..24].copy_from_slice(&self.gid.0.to_le_bytes());
         b[24..28].copy_from_slice(&self.database.0.to_le_bytes());
-        b[28] = self.features;
+        b[28] = self.level;
         b[29] = self.has_column_versions.into();
         b[NAME_AT..NAME_AT + self.name.len()].copy_from_slice(self.name.as_bytes());
         let crc = crc32fast::hash(&b[..CRC_AT]);
@@ -139,7 +139,7 @@ impl State {
             name: name.to_owned(),
             database: Oid(u32_at(24)),
             gid: Gid(u64_at(16)),
-            features: b[28],
+            level: b[28],
             has_column_versions: b[29] != 0,
         })
     }
@@ -217,7 +217,7 @@ mod tests {
             name: "shop".into(),
             database: Oid(16384),
             gid: Gid(77),
-            features: 0,
+            level: 0,
             has_column_versions: false,
         }
     }
@@ -237,9 +237,9 @@ mod tests {
         );
         assert_eq!(&bytes[32..37], b"shop\0");
         assert_eq!(State::decode(&bytes).unwrap(), state());
-        let features = 3;
+        let level = 3;
         let later = State {
-            features,
+            level,
             has_column_versions: true,
             ..state()
         };

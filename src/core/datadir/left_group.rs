@@ -14,7 +14,7 @@ use std::path::Path;
 /// File name in the data directory.
 pub const NAME: &str = "pg_group.left";
 
-/// Content of the file: the lines `group`, `database`, `member` and `locks`, each with a value, and
+/// Content of the file: the lines `group`, `database` and `member`, each with a value, and
 /// then the name up to the end.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Left {
@@ -24,8 +24,6 @@ pub struct Left {
     pub database: Oid,
     /// Addresses of the other members.
     pub members: Vec<String>,
-    /// Whether the group locks across members.
-    pub has_locks: bool,
     /// Name of the group, chosen by its administrator.
     pub name: String,
 }
@@ -38,9 +36,6 @@ impl Left {
         );
         for member in &self.members {
             let _ = writeln!(text, "member {member}");
-        }
-        if self.has_locks {
-            text += "locks group\n";
         }
         text + "name " + &self.name
     }
@@ -56,7 +51,6 @@ impl Left {
             group: GroupId(u64::from_str_radix(value("group").next()?, 16).ok()?),
             database: Oid(value("database").next()?.parse().ok()?),
             members: value("member").map(str::to_owned).collect(),
-            has_locks: value("locks").any(|locks| locks == "group"),
             name: name.to_owned(),
         })
     }
@@ -93,7 +87,6 @@ mod tests {
                 group: GroupId(7),
                 database: Oid(16384),
                 members: vec!["127.0.0.1:7501".into(), "[::1]:7502".into()],
-                has_locks: name.is_empty(),
                 name: name.into(),
             };
             assert_eq!(Left::decode(&left.encode()), Some(left));

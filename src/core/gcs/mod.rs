@@ -270,6 +270,11 @@ pub trait Gcs {
     /// Asks for [`Event::ReadBarrier`] with this number. A later call replaces an earlier one.
     /// There is no answer while this member knows no leader.
     fn read_barrier(&mut self, number: u64);
+    /// Shows `revise` each message that this member has taken as the leader since the
+    /// last call. What it returns is ordered in that message's place, under the same id. A
+    /// message may also be ordered without having been shown.
+    fn revise(&mut self, revise: impl FnMut(MessageId, &Chunks) -> Option<Chunks>);
+
     /// The messages that are not delivered yet.
     fn backlog(&self) -> Backlog;
     /// How many answers and ends of writes must still come before this member can commit an entry.

@@ -20,7 +20,7 @@ pub enum Side {
 const PADDING_BYTES: usize = 10 << 10;
 
 /// A frame that only fills packets. A network that drops large packets passes heartbeats, but
-/// nothing that follows this on its connection. Earlier releases drop it.
+/// nothing that follows this on its connection.
 #[must_use]
 pub fn padding(wants_answer: bool) -> Vec<u8> {
     let mut frame = vec![Side::Padding as u8, wants_answer.into()];

@@ -12,7 +12,6 @@ use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::locks::directory::Directory;
 use crate::locks::manager::Surroundings;
-use crate::mode::Release;
 use crate::shmem::control::Reports;
 use crate::shmem::health::HealthRow;
 use crate::shmem::leases::NoLease;
@@ -120,6 +119,8 @@ pub struct Supervisor {
     remembered: Option<Vec<MemberInfo>>,
     /// This member's address and its start, until another member has connected.
     unreached: Option<(String, Time)>,
+    /// See [`Stats::upgrade_step`].
+    upgrade_step: Option<&'static str>,
 }
 
 impl Supervisor {
@@ -144,6 +145,7 @@ impl Supervisor {
             open_transactions: Vec::new(),
             remembered: None,
             unreached: Some((address, now)),
+            upgrade_step: None,
         }
     }
 
@@ -152,6 +154,7 @@ impl Supervisor {
         reports.health.set(&[]);
         reports.leases.set(&[]);
         reports.pacer.set(None);
+        reports.upgrade_step.set("");
         reports.online_as.store(GroupState::Off as u32, Relaxed);
         reports.disks.work_since.store(0, Relaxed);
         reports.lacking_gid.store(0, Relaxed);
@@ -266,6 +269,7 @@ impl Supervisor {
         duties.extend(self.watch_fitness(at, reports));
         self.advise_locks(at);
         duties.extend(self.watch_joining(at, reports));
+        duties.extend(self.watch_upgrade(at, reports));
         duties.extend(self.remember_members(at.stats));
         let own = at
             .stats
@@ -332,7 +336,7 @@ impl Supervisor {
         }
         self.monitor.measure(&voters, at.now);
         let wish = match at.wants_lease {
-            None if self.monitor.is_late() && at.directory.mode().earns_leases() => LeaseWish::Late,
+            None if self.monitor.is_late() => LeaseWish::Late,
             Some(false) => LeaseWish::Off,
             None | Some(true) => LeaseWish::Wanted,
         };
@@ -354,7 +358,6 @@ impl Supervisor {
         let knows = matches!(at.stats.state, GroupState::Online | GroupState::Witness);
         let lacks = |m: &MemberRow| {
             Some(match self.vitals_of(m, at.now).filter(|_| !m.is_adrift) {
-                _ if !at.directory.is_on => NoLease::LocalLocks,
                 _ if !knows => NoLease::State,
                 _ if at.directory.has_lease(m.id) => return None,
                 None => NoLease::Away,
@@ -377,7 +380,7 @@ impl Supervisor {
         let own = Vitals {
             role: self.role,
             ordered: at.stats.last_ordered,
-            delivered: Some(at.stats.delivered),
+            delivered: at.stats.delivered,
             lease: self.lease,
             is_log_full: self.is_log_full,
             ..at.vitals
@@ -478,7 +481,6 @@ impl Supervisor {
             .map(|mean| mean.min(probe))
             .max(at.log_waits);
         let lags = self.monitor.lags(flush, &self.voters(), at.now)
-            && at.directory.mode().sheds_slow_members()
             && at.stats.state == GroupState::Online;
         let state = match at.drain {
             Some(true) if self.leader != Some(self.me) => GroupState::Drained,
@@ -507,15 +509,13 @@ impl Supervisor {
         let all = self.members.iter().map(|m| m.id);
         let voters = self.voters();
         let heirs = self.monitor.fit(&voters, at.now).map(|(id, _)| id);
-        let gives_up =
-            at.vitals.state.yields() && Release::of(at.stats.common.features) >= Release::V0_4;
+        let gives_up = at.vitals.state.yields();
         self.health = Surroundings {
             vanished_leader: self.predecessor.filter(has_vanished).map(|(id, _)| id),
             unfit: those(&|vitals| vitals.state.yields()),
             declining: those(&|vitals| vitals.lease != LeaseWish::Wanted),
             is_timed: self.lease != LeaseWish::Off && self.role == MemberRole::Voter,
-            promises_early: at.directory.mode().earns_leases()
-                && self.monitor.promises_early(at.now),
+            promises_early: self.monitor.promises_early(at.now),
             behind: all
                 .filter(|id| self.monitor.stands_behind(*id, at.now))
                 .collect(),
@@ -545,6 +545,16 @@ impl Supervisor {
             reports.join_problem.set(&problem);
             Duty::Warn(problem)
         })
+    }
+
+    /// Tells what keeps this member closed after an upgrade.
+    fn watch_upgrade(&mut self, at: &Situation, reports: &Reports) -> Option<Duty> {
+        let step = at.stats.upgrade_step;
+        if std::mem::replace(&mut self.upgrade_step, step) == step {
+            return None;
+        }
+        reports.upgrade_step.set(step.unwrap_or_default());
+        step.map(|step| Duty::Warn(step.into()))
     }
 
     /// A member that is not caught up may have an old view.

@@ -2,7 +2,7 @@
 //! how fast they may commit.
 //!
 //! These frames go beside the total order, so that a member is heard whose disk or majority is
-//! gone. Nothing that members must agree on depends on them. Earlier releases drop them.
+//! gone. Nothing that members must agree on depends on them.
 
 mod clocks;
 mod distances;
@@ -83,7 +83,7 @@ impl PeerVitals {
 /// The health of a member, as this one knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Health {
-    /// `None` if it is silent, or of an earlier release.
+    /// `None` if it is silent.
     pub vitals: Option<Vitals>,
     /// The age of the oldest transaction that it does not show. `None` for a member without data.
     pub lag: Option<Duration>,

@@ -13,7 +13,6 @@ use super::key::Space;
 use crate::bounds;
 use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, Incarnation, MemberId};
-use crate::mode::{CURRENT_EDITION, GroupMode};
 use std::collections::BTreeMap;
 
 /// A member's right to hold locks.
@@ -40,11 +39,6 @@ pub struct Home {
 /// token, lease or epoch is ignored, so it may be sent again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
-    /// The group begins or ceases to lock across members.
-    Switch {
-        /// Whether it does from now on.
-        is_on: bool,
-    },
     /// The sender gets a fencing token.
     Enter {},
     /// The sender returns its fencing token. None of its sessions relies on it any more.
@@ -87,15 +81,9 @@ pub enum Order {
         /// The default home from now on, if the sender was that.
         heir: MemberId,
     },
-    /// The group gets newer defaults.
-    Update {
-        /// Their edition.
-        edition: u8,
-    },
 }
 
 variants!(Order {
-    1 => Switch { is_on },
     2 => Enter {},
     3 => Leave { fencing_token },
     4 => Expel { member, fencing_token },
@@ -104,7 +92,6 @@ variants!(Order {
     7 => Move { space, member, epoch },
     8 => Return { lease },
     9 => Yield { heir },
-    10 => Update { edition },
 });
 
 impl Order {
@@ -168,10 +155,8 @@ impl Claim {
 /// Fencing tokens, leases and homes. It depends on the total order alone.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Directory {
-    /// Number of changes so far. 0 in a group that has never locked across members.
+    /// Number of changes so far.
     pub version: u64,
-    /// Whether the group does so now.
-    pub is_on: bool,
     /// The members that may hold locks.
     pub fencing_tokens: BTreeMap<MemberId, FencingToken>,
     /// Home of all other spaces.
@@ -184,8 +169,6 @@ pub struct Directory {
     pub revoked: u64,
     /// Last GID of a transaction that was not covered by locks.
     pub uncovered: Gid,
-    /// Edition of the defaults; 0 in a group of an earlier release.
-    pub edition: u8,
 }
 
 fields!(FencingToken {
@@ -196,59 +179,6 @@ fields!(FencingToken {
 fields!(Home { member, epoch });
 
 impl Directory {
-    /// The directory of a group that locks across members from its beginning.
-    #[must_use]
-    pub fn switched_on() -> Directory {
-        Directory {
-            version: 1,
-            is_on: true,
-            edition: CURRENT_EDITION,
-            ..Directory::default()
-        }
-    }
-
-    /// The directory in a checkpoint. Earlier releases know no edition, so 0 is left out.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = (self.version, self.is_on).encoded();
-        self.fencing_tokens.put(&mut out);
-        self.default.put(&mut out);
-        self.homes.put(&mut out);
-        ((self.expelled, self.revoked), self.uncovered).put(&mut out);
-        out.extend((self.edition != 0).then_some(self.edition));
-        out
-    }
-
-    /// Reverses [`Directory::encode`].
-    #[must_use]
-    pub fn decode(mut bytes: &[u8]) -> Option<Directory> {
-        let from = &mut bytes;
-        Some(Directory {
-            version: Codec::get(from)?,
-            is_on: Codec::get(from)?,
-            fencing_tokens: Codec::get(from)?,
-            default: Codec::get(from)?,
-            homes: Codec::get(from)?,
-            expelled: Codec::get(from)?,
-            revoked: Codec::get(from)?,
-            uncovered: Codec::get(from)?,
-            edition: match **from {
-                [] => 0,
-                [edition] if edition != 0 => edition,
-                _ => return None,
-            },
-        })
-    }
-
-    /// The rules that hold in the group.
-    #[must_use]
-    pub fn mode(&self) -> GroupMode {
-        GroupMode {
-            has_group_locks: self.is_on,
-            edition: self.edition,
-        }
-    }
-
     /// The member with the oldest read lease. That changes only when it stops, fails, lags, is late
     /// or is drained.
     #[must_use]
@@ -266,8 +196,7 @@ impl Directory {
     /// their keys, so all advisory locks wait for that lease if it fails.
     #[must_use]
     pub fn short_leased(&self) -> Option<MemberId> {
-        (self.mode().home_follows_leader() && self.fencing_tokens.len() > 1)
-            .then_some(self.default.member)
+        (self.fencing_tokens.len() > 1).then_some(self.default.member)
     }
 
     /// The members that have lost their locks or their read leases since an earlier directory, each
@@ -329,31 +258,16 @@ impl Directory {
     /// Whether a changeset fails, because locks that it relies on may have been given to others.
     #[must_use]
     pub fn fences(&self, origin: MemberId, claim: Claim) -> bool {
-        self.is_on && claim.fencing_token != 0 && claim.fencing_token != self.fencing_token(origin)
+        claim.fencing_token != 0 && claim.fencing_token != self.fencing_token(origin)
     }
 
-    /// Applies a delivered order. `last_gid` is the GID before it.
-    pub fn apply(
-        &mut self,
-        (sender, incarnation): (MemberId, Incarnation),
-        order: Order,
-        last_gid: Gid,
-    ) {
+    /// Applies a delivered order.
+    pub fn apply(&mut self, (sender, incarnation): (MemberId, Incarnation), order: Order) {
         let own =
             (self.fencing_tokens.get(&sender).copied()).filter(|t| t.incarnation == incarnation);
         let next = self.version + 1;
         match (order, own) {
-            (Order::Switch { is_on }, _) if is_on != self.is_on => {
-                *self = Directory {
-                    is_on,
-                    expelled: self.expelled,
-                    revoked: self.revoked,
-                    uncovered: last_gid,
-                    edition: self.edition,
-                    ..Directory::default()
-                };
-            }
-            (Order::Enter {}, None) if self.is_on => {
+            (Order::Enter {}, None) => {
                 let fencing_token = FencingToken {
                     since: next,
                     incarnation,
@@ -423,9 +337,6 @@ impl Directory {
                 if heir != sender && self.fencing_token(heir) != 0 && self.is_home(sender) =>
             {
                 self.vacate(sender, heir)
-            }
-            (Order::Update { edition }, _) if self.is_on && edition > self.edition => {
-                self.edition = edition
             }
             _ => return,
         }

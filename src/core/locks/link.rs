@@ -107,12 +107,9 @@ impl Link {
         }
     }
 
-    /// Queues a message. A large release goes in parts, and so does a large report if the other end
-    /// `reads_parts`.
-    pub fn send(&mut self, version: u64, mut message: Message, reads_parts: bool) {
-        while (reads_parts || matches!(message, Message::Release { .. }))
-            && let Some(part) = split(&mut message, bounds::LOCKS_IN_SLICE.get())
-        {
+    /// Queues a message. A large release or report goes in parts.
+    pub fn send(&mut self, version: u64, mut message: Message) {
+        while let Some(part) = split(&mut message, bounds::LOCKS_IN_SLICE.get()) {
             let part = match part {
                 // Only the last part is answered.
                 Message::Release { ticket, locks, gid } => {

@@ -4,9 +4,8 @@
 use super::key::{Key, Lock, Mode, Space};
 use crate::ids::Gid;
 use crate::limits::READ_LEASE;
-use crate::mode::GroupMode;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 const REMOTE_LOCK_BUCKETS: usize = 1024;
@@ -16,12 +15,8 @@ const REMOTE_LOCK_BUCKETS: usize = 1024;
 #[repr(C)]
 #[derive(Debug)]
 pub struct SharedLockState {
-    /// Whether the group locks across members.
-    pub(super) is_on: AtomicBool,
-    /// The edition of its defaults.
-    pub(super) edition: AtomicU8,
-    /// Whether the last group that the server has left locked across members.
-    pub(super) was_on: AtomicBool,
+    /// Whether the manager has begun, and the server has not left its group since.
+    pub(super) has_group: AtomicBool,
     /// Whether the directory gives this member a read lease.
     pub(super) has_lease: AtomicBool,
     /// Other members have a fencing token, too.
@@ -38,7 +33,7 @@ pub struct SharedLockState {
     pub(super) version: AtomicU64,
     /// The token under which sessions take locks; 0 while they can take none.
     pub(super) fencing_token: AtomicU64,
-    /// The last fencing token that has expired because no other member needs locks any more.
+    /// The last fencing token that has expired because the group has ended with this member.
     pub(super) waived: AtomicU64,
     /// The last fencing token that the member has given up. Sessions write it, too.
     resigned: AtomicU64,
@@ -78,9 +73,7 @@ impl RemoteLockBucket {
 impl Default for SharedLockState {
     fn default() -> SharedLockState {
         SharedLockState {
-            is_on: AtomicBool::default(),
-            edition: AtomicU8::default(),
-            was_on: AtomicBool::default(),
+            has_group: AtomicBool::default(),
             has_lease: AtomicBool::default(),
             has_peers: AtomicBool::default(),
             serves_all: AtomicBool::default(),
@@ -101,19 +94,11 @@ impl Default for SharedLockState {
 }
 
 impl SharedLockState {
-    /// Whether the group locks across members.
+    /// Whether there is a group to ask for locks. There is none yet while a group is formed, or
+    /// before a member has read its log.
     #[must_use]
-    pub fn is_on(&self) -> bool {
-        self.is_on.load(SeqCst)
-    }
-
-    /// The rules that hold in the group.
-    #[must_use]
-    pub fn mode(&self) -> GroupMode {
-        GroupMode {
-            has_group_locks: self.is_on(),
-            edition: self.edition.load(SeqCst),
-        }
+    pub fn has_group(&self) -> bool {
+        self.has_group.load(SeqCst)
     }
 
     /// Whether the directory gives this member a read lease. It may have lapsed.
@@ -153,17 +138,6 @@ impl SharedLockState {
         self.leads.load(Relaxed)
     }
 
-    /// Whether the group that this server has left is known to lock across members.
-    #[must_use]
-    pub fn was_on(&self) -> bool {
-        self.was_on.load(SeqCst)
-    }
-
-    /// Restores [`SharedLockState::was_on`] after a restart.
-    pub fn recall(&self, was_on: bool) {
-        self.was_on.store(was_on, SeqCst);
-    }
-
     /// This member's fencing token, once it can take locks; otherwise 0.
     #[must_use]
     pub fn fencing_token(&self) -> u64 {
@@ -174,7 +148,7 @@ impl SharedLockState {
     #[must_use]
     pub fn wake_condition(&self) -> (bool, u64, u64) {
         (
-            self.is_on(),
+            self.has_group(),
             self.fencing_token(),
             self.confirmed.load(SeqCst),
         )
@@ -207,9 +181,8 @@ impl SharedLockState {
 
     /// Forgets the fencing tokens of an earlier group, whose numbers the next one uses again.
     pub fn forget_group(&self) {
-        self.is_on.store(false, SeqCst);
+        self.has_group.store(false, SeqCst);
         self.resigned.store(0, SeqCst);
-        self.edition.store(0, SeqCst);
     }
 
     /// Whether this member has learnt within `lease` that it still has its fencing token.

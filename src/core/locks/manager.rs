@@ -3,6 +3,7 @@
 
 mod audit;
 mod borrowing;
+mod enclosed;
 mod fencing_token;
 mod granting;
 mod homes;
@@ -120,6 +121,7 @@ pub struct Manager<S> {
     home: Home,
     remote_locks: RemoteLocks,
     granting: granting::State,
+    enclosed: enclosed::State,
     prefetch: prefetch::State,
     refusals: refusals::State,
     borrowing: borrowing::State,
@@ -153,6 +155,7 @@ impl<S: Server> Manager<S> {
             home: Home::new(me),
             remote_locks: RemoteLocks::new(me),
             granting: granting::State::default(),
+            enclosed: enclosed::State::default(),
             prefetch: prefetch::State::default(),
             refusals: refusals::State::default(),
             borrowing: borrowing::State::default(),
@@ -178,6 +181,11 @@ impl<S: Server> Manager<S> {
     /// The directory after the last delivery.
     pub fn directory(&self) -> &Directory {
         &self.directory
+    }
+
+    /// Whether the manager has got a directory. Until then it does nothing but pass frames on.
+    fn has_begun(&self) -> bool {
+        self.directory.version != 0
     }
 
     /// Whether this member has neither a home nor a read lease.
@@ -336,7 +344,7 @@ impl<S: Server> Manager<S> {
         if to == self.me {
             self.own.push_back((version, message));
         } else if let Some(link) = self.links.get_mut(&to) {
-            link.send(version, message, self.directory.mode().reports_in_parts());
+            link.send(version, message);
         }
     }
 
@@ -373,7 +381,7 @@ impl<S: Server> Manager<S> {
 
     /// Ends a turn: works on what was passed in, and appends what is to be done.
     pub fn drain(&mut self, out: &mut Vec<Output>) {
-        if self.directory.is_on {
+        if self.has_begun() {
             self.work_off_backlog();
             self.settle();
             self.keep_promises();

@@ -3,6 +3,7 @@
 pub mod ahead;
 mod deadlock;
 pub mod directory;
+pub mod enclosed;
 pub mod filter;
 pub mod frame;
 mod holdings;

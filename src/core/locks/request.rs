@@ -178,16 +178,6 @@ pub enum Question {
         /// Whether it ends the session, and not only its query.
         terminates: bool,
     },
-    /// Has the group begin or cease to lock across members. There is no answer.
-    Switch {
-        /// Whether it begins.
-        is_on: bool,
-    },
-    /// Gives the group newer defaults. There is no answer.
-    Update {
-        /// Their edition.
-        edition: u8,
-    },
     /// Has the other members begin a job. There is no answer.
     Delegate {
         /// The job to begin.
@@ -237,8 +227,6 @@ variants!(Question {
     7 => Survey { scope },
     8 => Search {},
     9 => Signal { member, pid, terminates },
-    10 => Switch { is_on },
-    11 => Update { edition },
     12 => Delegate { job },
     13 => Collect {},
     14 => Peek { space, last },

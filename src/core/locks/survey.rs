@@ -49,7 +49,7 @@ variants!(Scope {
 pub struct Login<'a> {
     /// The role's name when the session began. Another role may have that name by now.
     pub name: &'a [u8],
-    /// The role's OID on the session's member. Release 0.3.0 knows only the name.
+    /// The role's OID on the session's member.
     pub oid: Option<u32>,
 }
 

@@ -20,8 +20,6 @@ const BUCKETS: usize = 16 << 10;
 const SPACE_BUCKETS: usize = 1024;
 /// Index of no record.
 const NONE: u32 = 0;
-/// A report of so many locks still fits one frame.
-const ONE_FRAME_RECORDS: usize = 2_000_000;
 
 /// A lock that a session holds, or has released.
 #[derive(Clone, Copy, Default, Debug)]
@@ -124,8 +122,6 @@ pub struct Head {
     used: u32,
     /// Records above this index were never used.
     touched: u32,
-    /// Whether more than [`ONE_FRAME_RECORDS`] may be used.
-    allows_all_records: bool,
     /// Locks of other members in [`Mode::Whole`].
     wholes: u32,
     /// Whether advisory locks may still be in use whose keys this member doesn't know.
@@ -138,6 +134,8 @@ pub struct Head {
     /// member serves it, else 0.
     homes: [(Space, u64); LOCK_HOMES_MAX],
     home_count: usize,
+    /// For each of these, and for the default home: whether it is another member that leads.
+    at_leader: [bool; LOCK_HOMES_MAX + 1],
     /// Transactions of this member since the manager has looked, by space.
     uses: [u32; SPACE_BUCKETS],
     buckets: [Bucket; BUCKETS],
@@ -154,13 +152,13 @@ impl Default for Head {
             free: NONE,
             used: 0,
             touched: 0,
-            allows_all_records: false,
             wholes: 0,
             withholds_advisory: false,
             floor: Gid::ZERO,
             default: 0,
             homes: [(Space::DEFAULT, 0); LOCK_HOMES_MAX],
             home_count: 0,
+            at_leader: [false; LOCK_HOMES_MAX + 1],
             uses: [0; SPACE_BUCKETS],
             buckets: [Bucket::default(); BUCKETS],
             space_gids: [SpaceGids::default(); SPACE_BUCKETS],
@@ -214,6 +212,18 @@ impl Table<'_> {
             Err(_) if space.is(Space::REMOTE_LOCKS) => 0,
             Err(_) => self.head.default,
         }
+    }
+
+    /// The place of a relation's home in [`Head::at_leader`].
+    fn place_of_home(&self, space: Space) -> usize {
+        let homes = &self.head.homes[..self.head.home_count];
+        (homes.binary_search_by_key(&space, |home| home.0)).unwrap_or(LOCK_HOMES_MAX)
+    }
+
+    /// Whether the home of a relation is another member that leads. It is only a hint.
+    #[must_use]
+    pub fn is_at_leader(&self, space: Space) -> bool {
+        self.head.at_leader[self.place_of_home(space)]
     }
 
     fn chain(&self, key: Key) -> impl Iterator<Item = (u32, &Record)> {
@@ -323,22 +333,16 @@ impl Table<'_> {
         self.room().saturating_sub(self.kept_room(slot)) / 2
     }
 
-    fn capacity(&self) -> usize {
-        match self.head.allows_all_records {
-            true => self.records.len(),
-            false => self.records.len().min(ONE_FRAME_RECORDS),
-        }
-    }
-
     fn kept_room(&self, slot: u32) -> usize {
-        (self.row_count(slot) as usize).max(self.capacity() / 8)
+        (self.row_count(slot) as usize).max(self.records.len() / 8)
     }
 
     /// Records that sessions may still ask for. Each may have one request under way.
     #[must_use]
     pub fn room(&self) -> usize {
         let reserved = 1 + self.lists.len() * KEYS_MAX;
-        self.capacity()
+        self.records
+            .len()
             .saturating_sub(reserved + self.head.used as usize)
     }
 
@@ -712,6 +716,7 @@ impl Table<'_> {
     /// Says what this member serves: the epoch of each shard, or 0. Spaces are sorted.
     pub(super) fn serve(&mut self, shards: impl Iterator<Item = (Space, u64)>) {
         (self.head.default, self.head.home_count) = (0, 0);
+        self.head.at_leader.fill(false);
         for (space, epoch) in shards {
             if space == Space::DEFAULT {
                 self.head.default = epoch;
@@ -722,8 +727,9 @@ impl Table<'_> {
         }
     }
 
-    pub(super) fn allow_all_records(&mut self, allows: bool) {
-        self.head.allows_all_records = allows;
+    /// Called after [`Table::serve`], for a shard whose home is another member that leads.
+    pub(super) fn set_at_leader(&mut self, shard: Space) {
+        self.head.at_leader[self.place_of_home(shard)] = true;
     }
 
     pub(super) fn withhold_advisory(&mut self, withholds: bool) {

@@ -77,13 +77,16 @@ fn golden_bytes_of_a_frame() {
 
 /// A directory in which members 1 to 3 have the fencing tokens 2 to 4.
 fn three() -> Directory {
-    let mut directory = Directory::switched_on();
+    let mut directory = Directory {
+        version: 1,
+        ..Directory::default()
+    };
     (1..=3).for_each(|member| order(&mut directory, member, Order::Enter {}));
     directory
 }
 
 fn order(directory: &mut Directory, sender: u16, order: Order) {
-    directory.apply((MemberId(sender), Incarnation(1)), order, Gid::ZERO);
+    directory.apply((MemberId(sender), Incarnation(1)), order);
 }
 
 #[test]
@@ -107,7 +110,6 @@ fn an_expelled_member_loses_its_homes_and_its_say() {
     order(&mut directory, 2, expel(1, 2));
     assert_eq!(directory.fencing_token(MemberId(1)), 6);
     assert!(directory.fences(MemberId(1), claim));
-    assert_eq!(Directory::decode(&directory.encode()), Some(directory));
 }
 
 #[test]
@@ -217,7 +219,7 @@ proptest! {
         for (step, fate) in fates.iter().copied().chain([1; 100]).enumerate() {
             let (from, mut frame) = (step % 2, Frame::default());
             if from == 0 && step < fates.len() {
-                ends[0].send(0, release(step as u64), true);
+                ends[0].send(0, release(step as u64));
             }
             ends[from].tick();
             ends[from].fill(&mut frame);
@@ -247,7 +249,7 @@ fn a_link_sends_a_large_report_in_parts_and_waits_for_room_in_its_window() {
         cursors: Vec::new(),
     };
     let (mut sender, mut receiver) = (Link::new((1, 2)), Link::new((2, 1)));
-    sender.send(0, report, true);
+    sender.send(0, report);
     let (mut windows, mut ids, mut is_complete) = (0, Vec::new(), false);
     while sender.has_unsent() {
         // The first window is lost.

@@ -107,9 +107,6 @@ impl CopyClaim {
     /// Counts a tick, and returns what is to be done.
     pub fn tick(&mut self, now: &Situation) -> Option<ResyncStep> {
         let wanted = self.wanted(now);
-        if !now.passive.takes_turns {
-            return wanted;
-        }
         let rival = self.lowest_rival(now);
         let has_work = wanted.is_some() || now.copy == CopyStage::UnderWay;
         let claims = has_work && rival.is_none_or(|rival| self.claims && now.me < rival);
@@ -137,7 +134,7 @@ impl CopyClaim {
             _ if !now.is_spare() => None,
             CopyStage::UnderWay => None,
             CopyStage::Whole => Some(ResyncStep::Restart),
-            CopyStage::Due if now.passive.takes_turns && !providers.is_empty() => {
+            CopyStage::Due if !providers.is_empty() => {
                 Some(ResyncStep::Copy(providers[self.copies % providers.len()]))
             }
             CopyStage::Due | CopyStage::Barred => {
@@ -188,7 +185,6 @@ mod tests {
             passive: PassiveStats {
                 needs: Gid(7),
                 has_log: true,
-                takes_turns: true,
                 is_claim_ordered: members[usize::from(me) - 1].role == Resyncing,
             },
             members,
@@ -261,15 +257,5 @@ mod tests {
         assert_eq!(turn.tick(&now), Some(ResyncStep::Retry));
         now.passive.has_log = false;
         assert_eq!(turn.tick(&now), Some(ResyncStep::Yield));
-    }
-
-    #[test]
-    fn no_member_of_an_earlier_release_is_asked_for_a_copy() {
-        let (all, mut turn) = (members(&[Applies; 3]), CopyClaim::default());
-        let mut now = of(2, &all);
-        now.passive.takes_turns = false;
-        assert_eq!(turn.tick(&now), None);
-        now.is_retry_due = true;
-        assert_eq!(turn.tick(&now), Some(ResyncStep::Retry));
     }
 }

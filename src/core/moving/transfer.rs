@@ -20,7 +20,7 @@ const FIRST_BYTE: u8 = Side::Transfer as u8;
 pub const GUEST_PREFIX: [u8; 8] = [0; 8];
 /// Most bytes in a frame.
 pub const CHUNK_BYTES: usize = 64 << 10;
-/// The least window, and the only one of releases before 0.6.0.
+/// The least window.
 const WINDOW_BYTES_MIN: u64 = 512 << 10;
 /// It fills 10 Gbit/s at a round trip of 25 ms.
 const WINDOW_BYTES_MAX: u64 = 32 << 20;
@@ -40,14 +40,13 @@ pub enum Frame {
     Describe,
     /// The bytes from this offset on.
     Data(u64, Bytes),
-    /// The copy has about so many bytes. Release 0.4.0 neither sends this nor decodes it.
+    /// The copy has about so many bytes.
     Size(u64),
     /// No more bytes come after this offset.
     End(u64),
     /// The receiver has passed on so many bytes.
     Ack(u64),
-    /// The receiver takes a window of so many bytes. Releases before 0.6.0 lack this frame and the
-    /// next.
+    /// The receiver takes a window of so many bytes.
     Window(u64),
     /// The receiver lacks the bytes from this offset on.
     Resend(u64),
@@ -255,7 +254,7 @@ impl Sending {
         })
     }
 
-    /// Whether the receiver goes on after a lost connection.
+    /// Whether the receiver has been heard, so that it can go on after a lost connection.
     #[must_use]
     pub fn can_resume(&self) -> bool {
         self.offered.is_some()
@@ -285,7 +284,7 @@ impl Receiving {
     /// Handles a frame of the sender.
     pub fn take(&mut self, frame: Frame) -> Result<(), String> {
         match frame {
-            // This is no sign of life, because an earlier release sends nothing again.
+            // This is no sign of life: the copy does not get on.
             Frame::Data(offset, _) | Frame::End(offset) if offset > self.received => {
                 self.gap.get_or_insert(0);
                 return Ok(());

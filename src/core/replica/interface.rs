@@ -96,6 +96,9 @@ pub struct Tick<'a> {
     pub unreachable: &'a [MemberId],
     /// Whether its connections have lost packets since the last tick.
     pub has_lost_packets: bool,
+    /// Whether it has a connection with a member of the
+    /// [previous release](crate::release::PREVIOUS).
+    pub meets_previous_release: bool,
     /// The condition of its server.
     pub condition: Condition,
 }

@@ -7,7 +7,7 @@ pub mod late_writers;
 pub use interface::{Condition, Effect, Event, Placement, Server, Severity, Stop, Tick};
 
 use crate::coordinator::cancel::Forwarder;
-use crate::coordinator::{self, Coordinator, GcsCommand, Notice, Outcome};
+use crate::coordinator::{self, Coordinator, GcsCommand, Notice, Outcome, message};
 use crate::gcs::Gcs;
 use crate::gcs::side::{self, Side};
 use crate::group_state::GroupState;
@@ -112,6 +112,14 @@ impl<S: Server> Replica<S> {
         }
     }
 
+    /// Decides about the locks that changesets enclose, if this member is about to order any. Must
+    /// be called before the engine is drained, or their origins have to ask first.
+    pub fn revise(&mut self, gcs: &mut impl Gcs) {
+        gcs.revise(|id, payload| {
+            message::decided(payload, |claim, locks| self.locks.decide(id, claim, locks))
+        });
+    }
+
     fn frame(&mut self, side: Side, from: MemberId, frame: Bytes, out: &mut Vec<Effect>) {
         match side {
             Side::Locks => {
@@ -192,6 +200,7 @@ impl<S: Server> Replica<S> {
                     .confirmed(matches!(outcome, Outcome::BarrierReached { .. }));
             }
             Core::Passed { gid, origin, claim } => return self.passed(gid, origin, claim),
+            Core::Enclosed { id, has_passed } => return self.locks.end_enclosed(id, has_passed),
             Core::Notice(notice) => return self.notice(notice),
             Core::Late(who) => Effect::Late(who),
             Core::Directory(directory, last_gid) => {
@@ -304,10 +313,7 @@ impl<S: Server> Replica<S> {
         let (directory, leads) = (self.locks.directory(), gcs.leads());
         Placement {
             subscriptions: leads,
-            singletons: match directory.mode().has_senior_singletons() {
-                true => directory.senior() == Some(self.core.identity()),
-                false => leads,
-            },
+            singletons: directory.senior() == Some(self.core.identity()),
         }
     }
 
@@ -325,6 +331,8 @@ impl<S: Server> Replica<S> {
         let (now, condition) = (self.server().monotonic(), tick.condition);
         out.push(Effect::Placement(self.placement(gcs)));
         self.note_leader(gcs, now, out);
+        let is_alone = gcs.leads() && !tick.meets_previous_release;
+        self.step_core(coordinator::Event::LeadsOwnRelease(is_alone), gcs, out);
         let situation = Situation {
             now,
             stats: tick.stats,

@@ -6,9 +6,9 @@
 
 use super::backend::{Backend, ConnId, Op, Token};
 use crate::gcs::Chunks;
-use crate::gcs::egcs::auth::{FRAME_HEADER_BYTES, Handshake, Session};
+use crate::gcs::egcs::auth::{self, HEADER_BYTES, Handshake, Session};
 use crate::gcs::egcs::secret::AuthError;
-use crate::gcs::egcs::tls::{self, Channel, Credentials};
+use crate::gcs::egcs::tls::Channel;
 use crate::ids::{Incarnation, MemberId};
 use crate::limits::{HANDSHAKE_TICKS, KEEPALIVE_TICKS, SEND_QUEUE_BYTES_MAX, SILENCE_TICKS};
 use crate::transport::gather::{Gather, PIECES_MAX};
@@ -41,8 +41,6 @@ pub enum Closed {
     Silence,
     /// The other end doesn't read what is sent.
     Full,
-    /// The connection is not encrypted, and another one can be.
-    Plain,
 }
 
 impl fmt::Display for Closed {
@@ -53,7 +51,6 @@ impl fmt::Display for Closed {
             Closed::Auth(e) => e.fmt(f),
             Closed::Silence => f.write_str("the other end was silent for too long"),
             Closed::Full => f.write_str("the other end takes too little"),
-            Closed::Plain => f.write_str("an encrypted connection takes its place"),
         }
     }
 }
@@ -73,23 +70,9 @@ pub enum Arrived {
     Frame(Bytes),
 }
 
-/// How bytes become content.
-pub enum Link {
-    /// The other end has dialled, and its first byte says whether it encrypts.
-    Unknown {
-        credentials: Credentials,
-        /// Whether it may be of an earlier release, which does not encrypt.
-        takes_plain: bool,
-    },
-    /// The other end is of an earlier release.
-    Plain,
-    /// Everything is encrypted.
-    Encrypted(Box<Channel>),
-}
-
 enum Stage {
     Shaking(Box<Handshake>),
-    Up(Box<Session>),
+    Up(Session),
 }
 
 /// One connection.
@@ -98,8 +81,9 @@ pub struct Conn {
     socket: Rc<TcpStream>,
     /// Whether the socket is connected. Until then nothing is sent or received.
     connected: bool,
-    link: Link,
+    channel: Channel,
     stage: Stage,
+    is_previous: bool,
     dialled: Option<MemberId>,
     /// Address of the other end, if it was known in time.
     address: Option<SocketAddr>,
@@ -141,7 +125,7 @@ impl Conn {
         socket: Rc<TcpStream>,
         address: SocketAddr,
         member: MemberId,
-        link: Link,
+        channel: Channel,
         (handshake, hello): (Handshake, Vec<u8>),
         backend: &mut dyn Backend,
     ) -> Conn {
@@ -150,7 +134,7 @@ impl Conn {
             address,
         };
         backend.submit(Token::Dial(id), op);
-        let mut conn = Conn::new(id, socket, link, handshake);
+        let mut conn = Conn::new(id, socket, channel, handshake);
         conn.dialled = Some(member);
         conn.address = Some(address);
         conn.push(hello.into());
@@ -158,20 +142,26 @@ impl Conn {
     }
 
     /// Creates a connection that the other end has dialled.
-    pub fn accepted(id: ConnId, socket: Rc<TcpStream>, link: Link, handshake: Handshake) -> Conn {
-        let mut conn = Conn::new(id, socket, link, handshake);
+    pub fn accepted(
+        id: ConnId,
+        socket: Rc<TcpStream>,
+        channel: Channel,
+        handshake: Handshake,
+    ) -> Conn {
+        let mut conn = Conn::new(id, socket, channel, handshake);
         conn.connected = true;
         conn.address = conn.socket.peer_addr().ok();
         conn
     }
 
-    fn new(id: ConnId, socket: Rc<TcpStream>, link: Link, handshake: Handshake) -> Conn {
+    fn new(id: ConnId, socket: Rc<TcpStream>, channel: Channel, handshake: Handshake) -> Conn {
         Conn {
             id,
             socket,
             connected: false,
-            link,
+            channel,
             stage: Stage::Shaking(Box::new(handshake)),
+            is_previous: false,
             dialled: None,
             address: None,
             inbox: BytesMut::new(),
@@ -199,14 +189,9 @@ impl Conn {
         self.dialled
     }
 
-    /// Whether the other end has accepted the connection.
-    pub fn is_connected(&self) -> bool {
-        self.connected
-    }
-
-    /// Whether nothing is encrypted.
-    pub fn is_plain(&self) -> bool {
-        matches!(self.link, Link::Plain)
+    /// Whether the other end is of the [previous release](crate::release::PREVIOUS).
+    pub fn is_of_previous_release(&self) -> bool {
+        self.is_previous
     }
 
     /// Names the other end for a message, as far as it is known.
@@ -260,25 +245,21 @@ impl Conn {
                         self.push(progress.reply.into());
                     }
                     if let Some(session) = progress.session {
-                        self.stage = Stage::Up(Box::new(session));
+                        self.stage = Stage::Up(session);
                         out.push(Arrived::Authenticated);
                     }
                 }
-                Stage::Up(session) => {
+                Stage::Up(_) => {
                     self.silent = 0;
-                    let n = session.header_bytes();
-                    let Some(found) = self.inbox.get(..n) else {
+                    let Some(header) = self.inbox.first_chunk() else {
                         return Ok(());
                     };
-                    let len = session.length(found)?;
-                    if self.inbox.len() - n < len {
+                    let len = auth::length(*header)?;
+                    if self.inbox.len() - HEADER_BYTES < len {
                         return Ok(());
                     }
-                    let mut header = [0; FRAME_HEADER_BYTES];
-                    header[..n].copy_from_slice(found);
-                    self.inbox.advance(n);
+                    self.inbox.advance(HEADER_BYTES);
                     let payload = take_front(&mut self.inbox, len);
-                    session.open(&header[..n], &payload)?;
                     // An empty frame only shows that the other end is alive.
                     if len > 0 {
                         out.push(Arrived::Frame(payload));
@@ -290,24 +271,7 @@ impl Conn {
 
     /// Appends the content of received bytes to the inbox.
     fn open(&mut self, bytes: &[u8]) -> Result<(), Closed> {
-        if let Link::Unknown {
-            credentials,
-            takes_plain,
-        } = &self.link
-        {
-            self.link = if bytes[0] == tls::FIRST_BYTE {
-                let channel = Channel::accept(credentials).map_err(Closed::Io)?;
-                Link::Encrypted(Box::new(channel))
-            } else if *takes_plain {
-                Link::Plain
-            } else {
-                return Err(AuthError::Plain.into());
-            };
-        }
-        let Link::Encrypted(channel) = &mut self.link else {
-            self.inbox.extend_from_slice(bytes);
-            return Ok(());
-        };
+        let channel = &mut self.channel;
         let opened = channel.open(bytes, &mut self.inbox);
         if opened.is_err() {
             // The reason for the other end. If it can't be sent at once, it is lost.
@@ -316,18 +280,15 @@ impl Conn {
             && let Some(binding) = channel.binding()
         {
             handshake.bind(binding);
+            self.is_previous = binding.is_previous;
         }
         Ok(opened?)
     }
 
     /// Queues a frame for an authenticated peer. [`Conn::drive`] sends it.
     pub fn send(&mut self, payload: Chunks) -> Result<(), Closed> {
-        let Stage::Up(session) = &mut self.stage else {
-            unreachable!("frames are for authenticated peers")
-        };
-        let mut header = Vec::with_capacity(session.header_bytes());
-        session.seal(payload.as_slice(), &mut header);
-        self.push(header.into());
+        assert!(self.peer().is_some(), "frames are for authenticated peers");
+        self.push(Bytes::from_owner(auth::header(payload.len())));
         payload.into_iter().for_each(|chunk| self.push(chunk));
         if self.out_bytes > self.out_bytes_max {
             return Err(Closed::Full);
@@ -363,23 +324,14 @@ impl Conn {
         }
     }
 
-    fn carries_content(&self) -> bool {
-        match &self.link {
-            Link::Unknown { .. } => false,
-            Link::Plain => true,
-            Link::Encrypted(channel) => channel.is_up(),
-        }
-    }
-
     fn has_output(&self) -> bool {
-        !self.outbox.is_empty() && self.carries_content()
-            || matches!(&self.link, Link::Encrypted(channel) if channel.wants_write())
+        !self.outbox.is_empty() && self.channel.is_up() || self.channel.wants_write()
     }
 
     /// Sends the next bytes, and returns those of them that the socket does not take.
     fn send_at_once(&mut self) -> Gather {
         let (mut taken, mut bytes) = (SmallVec::<Bytes, 8>::new(), 0);
-        while self.carries_content() && taken.len() < PIECES_MAX && bytes < SEAL_BYTES {
+        while self.channel.is_up() && taken.len() < PIECES_MAX && bytes < SEAL_BYTES {
             let Some(piece) = self.outbox.pop_front() else {
                 break;
             };
@@ -387,11 +339,7 @@ impl Conn {
             taken.push(piece);
         }
         self.out_bytes -= bytes;
-        let Link::Encrypted(channel) = &mut self.link else {
-            let mut data = Gather::new(taken.into_vec());
-            let _ = net::send_some(&self.socket, &mut data);
-            return data;
-        };
+        let channel = &mut self.channel;
         channel.seal(&taken, &mut NoWait(&self.socket));
         (channel.unwritten(bytes))
             .map_or_else(Gather::default, |rest| Gather::new(vec![rest.into()]))

@@ -21,7 +21,6 @@ use crate::gcs::{self, Gcs, Input, Output, TICK_MS};
 use crate::group_state::GroupState;
 use crate::ids::MessageId;
 use crate::locks::stock::Saved;
-use crate::mode::Release;
 use crate::moving::transfer;
 use crate::replica::{Effect, Event, Replica, Server, Tick};
 use std::collections::VecDeque;
@@ -246,6 +245,7 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
             while let Some(event) = self.events.pop_front() {
                 self.step(event);
             }
+            self.replica.revise(&mut self.gcs);
             self.awaited = self.delay.awaits(self.gcs.backlog(), Instant::now());
             self.gcs.hold(self.awaited.is_some());
             self.gcs.drain(&mut self.outputs);
@@ -381,9 +381,7 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
         for notice in self.peers.notices() {
             self.host.notice(&notice);
         }
-        if Release::of(stats.common.features) >= Release::V0_2 {
-            (self.peers).refuse_plain(&mut *self.backend, &mut self.inputs);
-        }
+        (self.peers).set_level(stats.level, &mut *self.backend, &mut self.inputs);
         let has_lost_packets = self.peers.have_lost_packets();
         let connected = &|member| self.peers.connected(member);
         let (leads, flushes) = (self.gcs.leads(), self.flush_clock.read(now));
@@ -403,6 +401,7 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
             connected,
             unreachable,
             has_lost_packets,
+            meets_previous_release: self.peers.meet_previous_release(),
             condition,
         };
         self.replica.tick(tick, &mut self.gcs, &mut self.effects);
@@ -411,11 +410,9 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
         if let Some(trust) = trust {
             self.peers.set_trust(trust);
         }
-        if let Some((collations, level)) = needs {
-            self.peers.set_needs(collations, level);
-            let needs_all = Release::of(level) < Release::V0_3;
-            self.gcs
-                .require_collations(collations.map(|used| used || needs_all));
+        if let Some(collations) = needs {
+            self.peers.set_needs(collations);
+            self.gcs.require_collations(collations);
         }
         match self.host.relocate(&mut self.peers.listeners) {
             // The address is the same in the new network, so no view will tell of the move.

@@ -77,9 +77,8 @@ pub struct News {
     pub commit_delay: Duration,
     /// New secrets and certificates, if they may have changed.
     pub trust: Option<Trust>,
-    /// The collation libraries that the databases use, and the level of the oldest release among
-    /// the members, if either has changed.
-    pub needs: Option<(ByLibrary<bool>, u8)>,
+    /// The collation libraries that the databases use, if these have changed.
+    pub needs: Option<ByLibrary<bool>>,
 }
 
 /// Frames of copies of the data.

@@ -7,7 +7,7 @@ use super::start_error::StartError;
 use super::{rejoin, resolve};
 use crate::datadir::group_file::State;
 use crate::gcs::TICK_MS;
-use crate::gcs::egcs::auth::{Handshake, Local, Session};
+use crate::gcs::egcs::auth::{self, HEADER_BYTES, Handshake, Local, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
 use crate::gcs::egcs::recover;
 use crate::gcs::egcs::secret::{AuthError, Secret};
@@ -15,7 +15,8 @@ use crate::gcs::egcs::tls::{Channel, Credentials, Trust};
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use crate::limits::{KEEPALIVE_TICKS, SECRET_BYTES};
 use crate::moving::transfer::{Frame, GUEST_PREFIX};
-use bytes::{Bytes, BytesMut};
+use crate::release;
+use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -146,6 +147,7 @@ fn enter(
     let nonces = Nonces::new().map_err(no_randomness)?;
     let mut asking = Asking::new(site, group, nonces, go_on);
     asking.request = request.encode();
+    asking.local.takes_previous = release::may_have_previous(site.level);
     loop {
         for seed in &asking.seeds(seeds)? {
             match asking.ask(seed) {
@@ -179,7 +181,6 @@ pub fn secrets(
 ) -> Result<Vec<Secret>, JoinError> {
     let mut asking = Asking::new(site, group, Nonces::new().map_err(no_randomness)?, go_on);
     asking.local.incarnation = Incarnation(until);
-    asking.takes_plain = false;
     loop {
         for seed in &asking.seeds(seeds)? {
             match asking.ask_secrets(seed) {
@@ -228,8 +229,7 @@ pub fn answers(site: &Site, address: &str, group: GroupId) -> bool {
 /// If nobody answers at the address, or somebody else.
 pub fn greet(site: &Site, address: SocketAddr, group: GroupId, member: MemberId) -> io::Result<()> {
     let go_on = &mut |_: Option<&str>| true;
-    let channel = Channel::dial(&site.trust.credentials)?;
-    match Asking::new(site, group, Nonces::new()?, go_on).connect_by(address, Some(channel)) {
+    match Asking::new(site, group, Nonces::new()?, go_on).connect_to(address) {
         Ok((_, session)) if session.peer == member => Ok(()),
         Ok((_, session)) => Err(io::Error::other(format!(
             "member {} answers there",
@@ -240,10 +240,9 @@ pub fn greet(site: &Site, address: SocketAddr, group: GroupId, member: MemberId)
     }
 }
 
-/// The connection of a server that takes a copy before it joins. It is always encrypted.
+/// The connection of a server that takes a copy before it joins.
 pub struct Guest {
     wire: Wire,
-    session: Session,
 }
 
 impl Guest {
@@ -259,9 +258,7 @@ impl Guest {
         group: GroupId,
         go_on: &mut dyn FnMut(Option<&str>) -> bool,
     ) -> io::Result<Guest> {
-        let mut asking = Asking::new(site, group, Nonces::new()?, go_on);
-        asking.takes_plain = false;
-        Guest::open(asking, seed)
+        Guest::open(Asking::new(site, group, Nonces::new()?, go_on), seed)
     }
 
     /// Connects to a member of any group. The caller needs no server.
@@ -274,9 +271,9 @@ impl Guest {
                 kind: 0,
                 fingerprint: String::new(),
                 secrets: trust.secrets.clone(),
+                takes_previous: true,
             },
             credentials: trust.credentials.clone(),
-            takes_plain: false,
             nonces: Nonces::new()?,
             request: Bytes::new(),
             go_on: &mut |_| true,
@@ -285,12 +282,12 @@ impl Guest {
     }
 
     fn open(mut asking: Asking<'_>, seed: &str) -> io::Result<Guest> {
-        let (wire, session) = asking.connect(seed).map_err(|ask| match ask {
+        let (wire, _) = asking.connect(seed).map_err(|ask| match ask {
             Ask::Failed(e) => e,
             Ask::Stopped => ErrorKind::Interrupted.into(),
         })?;
         wire.tcp.set_read_timeout(Some(Guest::TIMEOUT))?;
-        Ok(Guest { wire, session })
+        Ok(Guest { wire })
     }
 
     /// Asks the member about its group. It answers only if it can give a copy.
@@ -307,7 +304,7 @@ impl Guest {
                         State::decode(&state).map_err(|e| e.to_string())
                     }
                     Some((_, Frame::Close(why))) => Err(why),
-                    _ => Err("it runs an earlier release, which can't give a copy".into()),
+                    _ => Err("it does not describe its group".into()),
                 };
                 return answer.map_err(io::Error::other);
             }
@@ -317,18 +314,16 @@ impl Guest {
 
     /// Sends the frame of a transfer.
     pub fn send(&mut self, frame: &[u8]) -> io::Result<()> {
-        self.wire
-            .send_frame(&mut self.session, &[&GUEST_PREFIX, frame].concat())
+        self.wire.send_frame(&[&GUEST_PREFIX, frame].concat())
     }
 
     /// Returns the next frame, if one comes at once.
     pub fn receive(&mut self) -> io::Result<Option<Bytes>> {
-        let start = self.session.header_bytes();
         loop {
-            if let Some(header) = self.wire.inbox.get(..start) {
-                let end = start + self.session.length(header).map_err(io::Error::other)?;
+            if let Some(header) = self.wire.inbox.first_chunk() {
+                let end = HEADER_BYTES + auth::length(*header).map_err(io::Error::other)?;
                 if self.wire.inbox.len() >= end {
-                    let frame = self.wire.inbox.split_to(end).freeze().slice(start..);
+                    let frame = self.wire.inbox.split_to(end).freeze().slice(HEADER_BYTES..);
                     return Ok(Some(frame).filter(|frame| !frame.is_empty()));
                 }
             }
@@ -362,8 +357,6 @@ impl From<io::Error> for Ask {
 struct Asking<'a> {
     local: Local,
     credentials: Credentials,
-    /// Whether the group may be of an earlier release, which does not encrypt.
-    takes_plain: bool,
     nonces: Nonces,
     request: Bytes,
     go_on: &'a mut dyn FnMut(Option<&str>) -> bool,
@@ -384,9 +377,9 @@ impl<'a> Asking<'a> {
                 kind: site.kind(),
                 fingerprint: site.fingerprint.clone(),
                 secrets: site.trust.secrets.clone(),
+                takes_previous: true,
             },
             credentials: site.trust.credentials.clone(),
-            takes_plain: site.takes_plain(),
             nonces,
             request: Bytes::new(),
             go_on,
@@ -428,19 +421,11 @@ impl<'a> Asking<'a> {
 
     fn connect(&mut self, seed: &str) -> Result<(Wire, Session), Ask> {
         self.tick()?;
-        let address = resolve::first(seed)?;
-        let channel = Channel::dial(&self.credentials)?;
-        match self.connect_by(address, Some(channel)) {
-            Err(Ask::Failed(_)) if self.takes_plain => self.connect_by(address, None),
-            done => done,
-        }
+        self.connect_to(resolve::first(seed)?)
     }
 
-    fn connect_by(
-        &mut self,
-        address: SocketAddr,
-        channel: Option<Channel>,
-    ) -> Result<(Wire, Session), Ask> {
+    fn connect_to(&mut self, address: SocketAddr) -> Result<(Wire, Session), Ask> {
+        let channel = Channel::dial(&self.credentials)?;
         let tcp = TcpStream::connect_timeout(&address, TICK * CONNECT_TICKS)?;
         tcp.set_nodelay(true)?;
         tcp.set_read_timeout(Some(TICK))?;
@@ -455,16 +440,16 @@ impl<'a> Asking<'a> {
     }
 
     fn ask(&mut self, seed: &str) -> Result<JoinReply, Ask> {
-        let (mut wire, mut session) = self.connect(seed)?;
-        wire.send_frame(&mut session, &self.request)?;
-        let reply = JoinReply::decode(self.answer(&mut wire, &mut session)?);
+        let (mut wire, _) = self.connect(seed)?;
+        wire.send_frame(&self.request)?;
+        let reply = JoinReply::decode(self.answer(&mut wire)?);
         Ok(reply.map_err(|e| io::Error::other(e.to_string()))?)
     }
 
     /// A member sends the secrets as soon as it knows the invitation.
     fn ask_secrets(&mut self, seed: &str) -> Result<Vec<Secret>, Ask> {
-        let (mut wire, mut session) = self.connect(seed)?;
-        let answer = self.answer(&mut wire, &mut session)?;
+        let (mut wire, _) = self.connect(seed)?;
+        let answer = self.answer(&mut wire)?;
         let (secrets, rest) = answer.as_chunks::<SECRET_BYTES>();
         if secrets.is_empty() || !rest.is_empty() {
             return Err(io::Error::from(ErrorKind::InvalidData).into());
@@ -472,16 +457,17 @@ impl<'a> Asking<'a> {
         Ok(secrets.to_vec())
     }
 
-    fn answer(&mut self, wire: &mut Wire, session: &mut Session) -> Result<Bytes, Ask> {
+    fn answer(&mut self, wire: &mut Wire) -> Result<Bytes, Ask> {
         loop {
-            let n = session.header_bytes();
-            let header = self.read(wire, n, ANSWER_TICKS, Some(session))?;
-            let len = session.length(&header).map_err(io::Error::other)?;
+            let header = self.wait(wire, ANSWER_TICKS, true, |wire| {
+                let header = *wire.inbox.first_chunk()?;
+                wire.inbox.advance(HEADER_BYTES);
+                Some(header)
+            })?;
             // An answer contains at most the addresses of all members, which is far less than the
             // maximum frame.
-            let len = len.min(ANSWER_BYTES_MAX);
-            let payload = self.read(wire, len, CONNECT_TICKS, None)?;
-            session.open(&header, &payload).map_err(io::Error::other)?;
+            let len = auth::length(header).map_err(io::Error::other)?;
+            let payload = self.read(wire, len.min(ANSWER_BYTES_MAX))?;
             if !payload.is_empty() {
                 return Ok(payload);
             }
@@ -491,16 +477,11 @@ impl<'a> Asking<'a> {
     fn shake(&mut self, wire: &mut Wire) -> Result<Session, Ask> {
         let nonce = self.nonces.fresh()?;
         let (mut handshake, hello) = Handshake::dial(self.local.clone(), MemberId(0), nonce);
-        if wire.channel.is_some() {
-            wire.send(&[])?;
-            let binding = self.wait(wire, CONNECT_TICKS, None, |wire| {
-                wire.channel.as_ref().and_then(Channel::binding)
-            })?;
-            handshake.bind(binding);
-        }
+        wire.send(&[])?;
+        handshake.bind(self.wait(wire, CONNECT_TICKS, false, |wire| wire.channel.binding())?);
         wire.send(&hello)?;
         loop {
-            let message = self.read(wire, handshake.wants(), CONNECT_TICKS, None)?;
+            let message = self.read(wire, handshake.wants())?;
             // Any incarnation of a seed is accepted, because an earlier one only knows less than a
             // later one.
             let progress = handshake.take(&message, || 0).map_err(io::Error::other)?;
@@ -512,25 +493,18 @@ impl<'a> Asking<'a> {
     }
 
     /// Returns the next `len` bytes from the other end.
-    fn read(
-        &mut self,
-        wire: &mut Wire,
-        len: usize,
-        ticks: u32,
-        session: Option<&mut Session>,
-    ) -> Result<Bytes, Ask> {
-        self.wait(wire, ticks, session, |wire| {
+    fn read(&mut self, wire: &mut Wire, len: usize) -> Result<Bytes, Ask> {
+        self.wait(wire, CONNECT_TICKS, false, |wire| {
             (wire.inbox.len() >= len).then(|| wire.inbox.split_to(len).freeze())
         })
     }
 
-    /// Receives until `found` has a result. Meanwhile it sends empty frames, so that the other end
-    /// knows that this one is alive.
+    /// Receives until `found` has a result. If it `keeps_alive`, it sends empty frames meanwhile.
     fn wait<T>(
         &mut self,
         wire: &mut Wire,
         ticks: u32,
-        mut session: Option<&mut Session>,
+        keeps_alive: bool,
         mut found: impl FnMut(&mut Wire) -> Option<T>,
     ) -> Result<T, Ask> {
         let mut waited = 0;
@@ -545,10 +519,8 @@ impl<'a> Asking<'a> {
                     if waited > ticks {
                         return Err(io::Error::from(ErrorKind::TimedOut).into());
                     }
-                    if let Some(session) = &mut session
-                        && waited % KEEPALIVE_TICKS == 0
-                    {
-                        wire.send_frame(session, &[])?;
+                    if keeps_alive && waited % KEEPALIVE_TICKS == 0 {
+                        wire.send_frame(&[])?;
                     }
                 }
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
@@ -562,8 +534,7 @@ impl<'a> Asking<'a> {
 /// A connection to a seed.
 struct Wire {
     tcp: TcpStream,
-    /// `None` if the seed is of an earlier release, which does not encrypt.
-    channel: Option<Channel>,
+    channel: Channel,
     /// Content that was received and not read yet.
     inbox: BytesMut,
 }
@@ -575,32 +546,20 @@ impl Wire {
         if n == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        let Some(channel) = &mut self.channel else {
-            self.inbox.extend_from_slice(&buf[..n]);
-            return Ok(());
-        };
-        let opened = channel.open(&buf[..n], &mut self.inbox);
+        let opened = self.channel.open(&buf[..n], &mut self.inbox);
         // An answer of the protocol, or the reason why this end refuses.
         self.send(&[])?;
         opened.map_err(io::Error::other)
     }
 
     fn send(&mut self, content: &[u8]) -> io::Result<()> {
-        match &mut self.channel {
-            Some(channel) => {
-                let mut sealed = Vec::new();
-                channel.seal(&[Bytes::copy_from_slice(content)], &mut sealed);
-                self.tcp.write_all(&sealed)
-            }
-            None => self.tcp.write_all(content),
-        }
+        let mut sealed = Vec::new();
+        (self.channel).seal(&[Bytes::copy_from_slice(content)], &mut sealed);
+        self.tcp.write_all(&sealed)
     }
 
-    fn send_frame(&mut self, session: &mut Session, payload: &[u8]) -> io::Result<()> {
-        let mut frame = Vec::new();
-        session.seal(&[payload], &mut frame);
-        frame.extend_from_slice(payload);
-        self.send(&frame)
+    fn send_frame(&mut self, payload: &[u8]) -> io::Result<()> {
+        self.send(&[&auth::header(payload.len()), payload].concat())
     }
 }
 

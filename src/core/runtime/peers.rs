@@ -2,23 +2,23 @@
 //! it, and servers that ask to join. Two members have at most one connection that is up.
 
 use super::backend::{Backend, ConnId, Outcome, Token};
-use super::conn::{Arrived, Closed, Conn, Link};
+use super::conn::{Arrived, Closed, Conn};
 use super::dial::Dials;
 use super::listeners::Listeners;
 use super::nonce::Nonces;
-use crate::coordinator::compatibility;
 use crate::gcs::egcs::auth::{Handshake, Local};
-use crate::gcs::egcs::kind::ByLibrary;
+use crate::gcs::egcs::kind::{self, ByLibrary};
 use crate::gcs::egcs::secret::AuthError;
 use crate::gcs::egcs::tls::{Channel, Credentials, Trust};
 use crate::gcs::egcs::wire::Frame;
 use crate::gcs::{Chunks, Input, View};
 use crate::ids::{Incarnation, MemberId};
 use crate::limits::HALF_OPEN_MAX;
+use crate::release;
 use crate::transport::net;
 use bytes::Bytes;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
@@ -54,10 +54,6 @@ const SUPERSEDED_TICKS: u32 = 10;
 pub struct Peers {
     local: Local,
     credentials: Credentials,
-    /// Whether members may be of an earlier release, which does not encrypt.
-    takes_plain: bool,
-    /// Members that did not answer an encrypted connection. The next one is not encrypted.
-    maybe_plain: BTreeSet<MemberId>,
     nonces: Nonces,
     /// Where other members connect.
     pub listeners: Listeners,
@@ -79,23 +75,19 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Listens on an address. `takes_plain` says that members may be of an earlier release, which
-    /// does not encrypt.
+    /// Listens on an address.
     ///
     /// # Errors
     /// If the address can't be used, or the system has no random numbers.
     pub fn new(
         local: Local,
         credentials: Credentials,
-        takes_plain: bool,
         listen: SocketAddr,
         backend: &dyn Backend,
     ) -> io::Result<Peers> {
         Ok(Peers {
             dials: Dials::new(local.member),
             credentials,
-            takes_plain,
-            maybe_plain: BTreeSet::new(),
             local,
             nonces: Nonces::new()?,
             listeners: Listeners::new(listen, backend.nonblocking_sockets())?,
@@ -138,14 +130,19 @@ impl Peers {
         self.up.contains_key(&member)
     }
 
-    /// Called when all members can encrypt. Connections that don't are replaced.
-    pub fn refuse_plain(&mut self, backend: &mut dyn Backend, inputs: &mut Vec<Input>) {
-        if !std::mem::take(&mut self.takes_plain) {
-            return;
-        }
-        let plain = self.conns.iter().filter(|(_, conn)| conn.is_plain());
-        for id in plain.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.close(id, &Closed::Plain, backend, inputs);
+    /// Whether a member of the [previous release](release::PREVIOUS) is connected.
+    pub fn meet_previous_release(&self) -> bool {
+        let mut up = self.up.values().filter_map(|id| self.conns.get(id));
+        up.any(Conn::is_of_previous_release)
+    }
+
+    /// Follows the level of the group. Connections with a release that is kept out end.
+    pub fn set_level(&mut self, level: u8, backend: &mut dyn Backend, inputs: &mut Vec<Input>) {
+        self.local.takes_previous = release::may_have_previous(level);
+        let is_out = |conn: &Conn| conn.is_of_previous_release() && !self.local.takes_previous;
+        let out = self.conns.iter().filter(|(_, conn)| is_out(conn));
+        for id in Vec::from_iter(out.map(|(id, _)| *id)) {
+            self.close(id, &AuthError::Release.into(), backend, inputs);
         }
     }
 
@@ -156,8 +153,8 @@ impl Peers {
     }
 
     /// Sets what other members must have, for connections that begin from now on.
-    pub fn set_needs(&mut self, collations: ByLibrary<bool>, features: u8) {
-        self.local.kind = compatibility::needs(&self.local.fingerprint, collations, features);
+    pub fn set_needs(&mut self, collations: ByLibrary<bool>) {
+        self.local.kind = kind::needs(&self.local.fingerprint, collations);
     }
 
     /// Sets the membership.
@@ -325,20 +322,17 @@ impl Peers {
             backend.nonblocking_sockets(),
         )?);
         let shake = Handshake::dial(self.local.clone(), member, self.nonces.fresh()?);
-        let link = if self.takes_plain && self.maybe_plain.remove(&member) {
-            Link::Plain
-        } else {
-            Link::Encrypted(Box::new(Channel::dial(&self.credentials)?))
-        };
+        let channel = Channel::dial(&self.credentials)?;
         let id = self.number();
-        let conn = Conn::dial(id, socket, address, member, link, shake, backend);
+        let conn = Conn::dial(id, socket, address, member, channel, shake, backend);
         self.conns.insert(id, conn);
         Ok(())
     }
 
     fn accepted(&mut self, stream: TcpStream, backend: &mut dyn Backend, inputs: &mut Vec<Input>) {
         let prepared = net::prepare(&stream, backend.nonblocking_sockets());
-        let Ok(nonce) = prepared.and_then(|()| self.nonces.fresh()) else {
+        let nonce = prepared.and_then(|()| self.nonces.fresh());
+        let (Ok(nonce), Ok(channel)) = (nonce, Channel::accept(&self.credentials)) else {
             return;
         };
         // The oldest connection must go. So a flood keeps out an honest peer only if it is faster
@@ -348,12 +342,8 @@ impl Peers {
             .for_each(|id| self.close(id, &Closed::Full, backend, inputs));
         let id = self.number();
         let handshake = Handshake::accept(self.local.clone(), nonce);
-        let link = Link::Unknown {
-            credentials: self.credentials.clone(),
-            takes_plain: self.takes_plain,
-        };
         self.conns
-            .insert(id, Conn::accepted(id, Rc::new(stream), link, handshake));
+            .insert(id, Conn::accepted(id, Rc::new(stream), channel, handshake));
         self.half_open.push_back(id);
     }
 
@@ -480,9 +470,6 @@ impl Peers {
             self.note(Notice::Down(peer, why.to_string()));
         } else if let Some(member) = conn.dialled() {
             self.dials.failed(member);
-            if conn.is_connected() && peer.is_none() && !conn.is_plain() {
-                self.maybe_plain.insert(member);
-            }
         }
         if let (None, Closed::Auth(e)) = (peer, why) {
             let who = format!("{}: {e}", conn.description());

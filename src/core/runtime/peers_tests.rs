@@ -3,14 +3,13 @@
 
 use super::*;
 use crate::gcs::MemberInfo;
-use crate::gcs::egcs::auth::{FRAME_HEADER_BYTES, NONCE_BYTES, Session};
-use crate::gcs::egcs::tls;
+use crate::gcs::egcs::auth::{self, HEADER_BYTES, NONCE_BYTES};
 use crate::ids::GroupId;
 use crate::limits::{HANDSHAKE_TICKS, SECRET_BYTES, SILENCE_TICKS};
 use crate::runtime::backend::Completion;
 use crate::runtime::choice::{Choice, open};
+use bytes::BytesMut;
 use std::io::{Read, Write};
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 struct End {
@@ -28,6 +27,7 @@ fn local(member: u16, incarnation: u32) -> Local {
         kind: 1,
         fingerprint: String::new(),
         secrets: vec![[9; SECRET_BYTES]],
+        takes_previous: false,
     }
 }
 
@@ -40,7 +40,7 @@ impl End {
 
     fn on(local: Local, listen: SocketAddr, backend: Box<dyn Backend>) -> End {
         let credentials = Credentials::of_secrets(&local.secrets).unwrap();
-        let peers = Peers::new(local, credentials, true, listen, &*backend).unwrap();
+        let peers = Peers::new(local, credentials, listen, &*backend).unwrap();
         End {
             peers,
             backend,
@@ -151,50 +151,65 @@ fn connect_all(ends: &mut [End]) {
     });
 }
 
-/// A peer of release 0.1.0, which does not encrypt. The test controls it through a blocking socket.
+/// A peer that the test controls byte by byte.
 struct Stranger {
     stream: TcpStream,
-    session: Session,
+    channel: Channel,
+    content: BytesMut,
 }
 
 impl Stranger {
     fn dial(local: Local, end: &mut End) -> Result<Stranger, io::Error> {
-        let mut stream = TcpStream::connect(end.address())?;
-        stream.set_nonblocking(true)?;
+        let mut stranger = Stranger {
+            stream: TcpStream::connect(end.address())?,
+            channel: Channel::dial(&Credentials::of_secrets(&local.secrets).unwrap())?,
+            content: BytesMut::new(),
+        };
+        stranger.stream.set_nonblocking(true)?;
         let (mut shake, hello) = Handshake::dial(local, MemberId(0), [4; NONCE_BYTES]);
-        stream.write_all(&hello)?;
-        let mut reply = vec![0; shake.wants()];
-        read(&mut stream, &mut reply, end)?;
-        let progress = shake.take(&reply, || 0).map_err(io::Error::other)?;
-        stream.write_all(&progress.reply)?;
-        let session = progress
-            .session
-            .expect("the dialler's handshake has one step");
-        Ok(Stranger { stream, session })
+        stranger.until(end, |s| s.channel.is_up())?;
+        shake.bind(stranger.channel.binding().expect("it is up"));
+        stranger.channel.seal(&[hello.into()], &mut stranger.stream);
+        let reply = stranger.read(shake.wants(), end)?;
+        let proof = shake.take(&reply, || 0).map_err(io::Error::other)?.reply;
+        stranger.channel.seal(&[proof.into()], &mut stranger.stream);
+        Ok(stranger)
     }
 
-    fn frame(&mut self, payload: &[u8]) -> Vec<u8> {
-        let mut frame = Vec::new();
-        self.session.seal(&[payload], &mut frame);
-        frame.extend_from_slice(payload);
-        frame
-    }
-}
-
-/// Reads from the stream while the other end runs in the same thread.
-fn read(stream: &mut TcpStream, mut buf: &mut [u8], end: &mut End) -> io::Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !buf.is_empty() {
-        assert!(Instant::now() < deadline, "nothing came");
-        end.turn();
-        match stream.read(buf) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(n) => buf = &mut buf[n..],
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-            Err(e) => return Err(e),
+    /// Talks with the other end, which runs in the same thread, until a condition holds.
+    fn until(&mut self, end: &mut End, holds: impl Fn(&Stranger) -> bool) -> io::Result<()> {
+        let (deadline, mut buffer) = (Instant::now() + Duration::from_secs(30), [0; 4096]);
+        while !holds(self) {
+            assert!(Instant::now() < deadline, "nothing came");
+            self.channel.seal(&[], &mut self.stream);
+            end.turn();
+            match self.stream.read(&mut buffer) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(n) => (self.channel.open(&buffer[..n], &mut self.content))
+                    .map_err(io::Error::other)?,
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
+                Err(e) => return Err(e),
+            }
         }
+        Ok(())
     }
-    Ok(())
+
+    fn read(&mut self, bytes: usize, end: &mut End) -> io::Result<BytesMut> {
+        self.until(end, |s| s.content.len() >= bytes)?;
+        Ok(self.content.split_to(bytes))
+    }
+
+    /// The encrypted bytes of a frame.
+    fn frame(&mut self, payload: &[u8]) -> Vec<u8> {
+        self.sealed(&[&auth::header(payload.len()), payload].concat())
+    }
+
+    fn sealed(&mut self, content: &[u8]) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.channel
+            .seal(&[Bytes::copy_from_slice(content)], &mut out);
+        out
+    }
 }
 
 #[test]
@@ -297,86 +312,24 @@ fn a_wrong_secret_gets_nowhere() {
 }
 
 #[test]
-fn members_of_an_earlier_release_are_heard_until_all_can_encrypt() {
-    each(|choice| {
-        let mut end = End::new(local(1, 1), choice);
-        let earlier = Stranger::dial(local(2, 1), &mut end).unwrap();
-        let mut ends = [end];
-        until(&mut ends, "it is up", |e| e[0].ups(2) == 1);
-        let [mut end] = ends;
-        end.peers.refuse_plain(&mut *end.backend, &mut end.inputs);
-        assert_eq!((end.downs(2), end.peers.conns.len()), (1, 0));
-        assert!(Stranger::dial(local(2, 1), &mut end).is_err());
-        let refused =
-            |n: &Notice| matches!(n, Notice::Refused(why) if why.ends_with("earlier release"));
-        assert!(end.notices.iter().any(refused), "{:?}", end.notices);
-        drop(earlier);
-    });
-}
-
-#[test]
-fn a_member_of_an_earlier_release_is_dialled_again_without_encryption() {
-    each(|choice| {
-        let mut end = End::new(local(1, 1), choice);
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let member = MemberInfo {
-            id: MemberId(2),
-            address: listener.local_addr().unwrap().to_string(),
-            voter: true,
-        };
-        let members = vec![member];
-        end.peers.set_view(&View { seq: 1, members });
-        listener.set_nonblocking(true).unwrap();
-        let accept = |end: &mut End| {
-            let deadline = Instant::now() + Duration::from_secs(30);
-            loop {
-                assert!(Instant::now() < deadline, "nobody dials");
-                end.tick();
-                end.turn();
-                if let Ok((stream, _)) = listener.accept() {
-                    stream.set_nonblocking(true).unwrap();
-                    return stream;
-                }
-            }
-        };
-        // It does not understand the first connection.
-        let mut first = accept(&mut end);
-        let mut byte = [0];
-        read(&mut first, &mut byte, &mut end).unwrap();
-        assert_eq!(byte[0], tls::FIRST_BYTE);
-        drop(first);
-        let mut stream = accept(&mut end);
-        let mut handshake = Handshake::accept(local(2, 1), [4; NONCE_BYTES]);
-        loop {
-            let mut message = vec![0; handshake.wants()];
-            read(&mut stream, &mut message, &mut end).unwrap();
-            let progress = handshake.take(&message, || 0).unwrap();
-            stream.write_all(&progress.reply).unwrap();
-            if progress.session.is_some() {
-                break;
-            }
-        }
-        let mut ends = [end];
-        until(&mut ends, "it is up", |e| e[0].ups(2) == 1);
-    });
-}
-
-#[test]
 fn changed_and_repeated_frames_end_the_connection() {
     each(|choice| {
         for forge in [
-            (|f: &mut Vec<u8>| f[FRAME_HEADER_BYTES] ^= 1) as fn(&mut Vec<u8>),
-            |f| f.extend_from_within(..),
-            |f| f[..4].copy_from_slice(&u32::MAX.to_le_bytes()),
+            (|f, _| f[8] ^= 1) as fn(&mut Vec<u8>, &mut Stranger),
+            |f, _| f.extend_from_within(..),
+            |f, stranger| f.extend(stranger.sealed(&u32::MAX.to_le_bytes())),
         ] {
             let mut end = End::new(local(1, 1), choice);
             let mut stranger = Stranger::dial(local(2, 1), &mut end).unwrap();
             let good = stranger.frame(b"good");
             let mut bad = stranger.frame(b"bad");
-            forge(&mut bad);
+            forge(&mut bad, &mut stranger);
             stranger.stream.write_all(&good).unwrap();
-            stranger.stream.write_all(&bad).unwrap();
             let mut ends = [end];
+            until(&mut ends, "the first is there", |e| {
+                e[0].frames(2).len() == 1
+            });
+            stranger.stream.write_all(&bad).unwrap();
             until(&mut ends, "it is dropped", |e| e[0].downs(2) == 1);
             let frames = ends[0].frames(2);
             assert_eq!(frames[0], &b"good"[..]);
@@ -429,11 +382,8 @@ fn servers_that_ask_to_join_get_their_answer() {
         let answer = Bytes::from_static(b"welcome");
         end.peers
             .reply(connection, answer, &mut *end.backend, &mut end.inputs);
-        let mut reply = vec![0; FRAME_HEADER_BYTES + 7];
-        read(&mut joiner.stream, &mut reply, &mut end).unwrap();
-        let (header, payload) = reply.split_at(FRAME_HEADER_BYTES);
-        joiner.session.open(header, payload).unwrap();
-        assert_eq!(payload, b"welcome");
+        let reply = joiner.read(HEADER_BYTES + 7, &mut end).unwrap();
+        assert_eq!(reply[..], [&auth::header(7), &b"welcome"[..]].concat());
         // The server is not a member. Nothing can be sent to it as to a member, and its connection
         // is closed when it is silent.
         assert!(!end.peers.connected(MemberId(0)));

@@ -17,10 +17,10 @@ use super::start_error::StartError;
 use crate::certifier::parameters::GroupParameters;
 use crate::certifier::replicated::Birth;
 use crate::coordinator::message::Capabilities;
-use crate::coordinator::{Config as CoreConfig, Coordinator, compatibility};
+use crate::coordinator::{Config as CoreConfig, Coordinator};
 use crate::gcs::egcs::auth::Local;
 use crate::gcs::egcs::disk::{Disk, FileDisk};
-use crate::gcs::egcs::kind::ByLibrary;
+use crate::gcs::egcs::kind::{self, ByLibrary};
 use crate::gcs::egcs::log::Checkpoint;
 use crate::gcs::egcs::members::Identity;
 use crate::gcs::egcs::reader::DiskReader;
@@ -28,8 +28,8 @@ use crate::gcs::egcs::tls::Trust;
 use crate::gcs::egcs::{self, Node, recover};
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
-use crate::mode::Release;
 use crate::moving::swap::message::RECORD_FILE;
+use crate::release;
 use bytes::Bytes;
 use std::io;
 use std::net::SocketAddr;
@@ -63,8 +63,8 @@ pub struct Site {
     pub backend: Choice,
     /// Capabilities of this server.
     pub capabilities: Capabilities,
-    /// The level of the newest release that all members have run at some time.
-    pub features: u8,
+    /// The [level](release) of the group, as this server has stored it.
+    pub level: u8,
     /// The minor release of this server's PostgreSQL.
     pub minor: u8,
     /// What the member is meant to be.
@@ -82,14 +82,9 @@ impl Site {
         Ok(Identity::load(&FileDisk::open(&self.dir))?)
     }
 
-    /// Whether members may be of an earlier release, which does not encrypt.
-    pub(super) fn takes_plain(&self) -> bool {
-        Release::of(self.features) < Release::V0_2
-    }
-
     /// What this server needs of the members that it connects to.
     pub(super) fn kind(&self) -> u64 {
-        compatibility::needs(&self.fingerprint, self.collations, self.features)
+        kind::needs(&self.fingerprint, self.collations)
     }
 
     /// Opens the directory of the member, and creates it if necessary.
@@ -213,7 +208,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         pool: site.pool,
         joining,
         capabilities: site.capabilities,
-        features: site.features,
+        level: site.level,
         minor: site.minor,
         parameters: site.parameters,
     });
@@ -229,6 +224,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         kind: site.kind(),
         fingerprint: site.fingerprint.clone(),
         secrets: site.trust.secrets.clone(),
+        takes_previous: release::may_have_previous(site.level),
     };
     let parts = Parts {
         gcs,
@@ -250,7 +246,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
 fn listen(local: Local, site: &Site, backend: &dyn Backend) -> Result<Peers, StartError> {
     let failed = |e| StartError::Io(format!("listen on {}", site.listen), e);
     let credentials = site.trust.credentials.clone();
-    let peers = Peers::new(local, credentials, site.takes_plain(), site.listen, backend);
+    let peers = Peers::new(local, credentials, site.listen, backend);
     peers.map_err(failed)
 }
 

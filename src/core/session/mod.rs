@@ -6,7 +6,6 @@ pub mod locker;
 pub mod mentions;
 pub mod oid_share;
 pub mod phase;
-pub mod retry_buffer;
 pub mod savepoints;
 pub mod send_window;
 pub mod wait_rule;

@@ -1,7 +1,7 @@
 //! Divides OIDs among the members of a view, so that no two choose the same one.
 //!
 //! Every member computes this from the members' numbers alone. A member has the class of its
-//! number, as in earlier releases, unless an older member has that class. A join changes no other
+//! number, unless an older member has that class. A join changes no other
 //! share until all classes are taken.
 
 use crate::ids::MemberId;

@@ -14,8 +14,6 @@ pub enum Subject {
     Role(u32, u32),
     /// A new index, after the number of its database. Members answer without being asked.
     Index(u32, u32),
-    /// A member wants to hear of that index again.
-    IndexWanted(u32, u32),
 }
 
 impl Subject {
@@ -25,14 +23,13 @@ impl Subject {
             Subject::Question(gid) => [1, gid.0],
             Subject::Role(own, theirs) => [2, pair(own, theirs)],
             Subject::Index(database, oid) => [3, pair(database, oid)],
-            Subject::IndexWanted(database, oid) => [4, pair(database, oid)],
         }
     }
 
     /// A session reads the answers about its index only when it has built its own. The many short
     /// questions of that time must not push them out.
     fn ring(self) -> usize {
-        matches!(self, Subject::Index(..) | Subject::IndexWanted(..)).into()
+        matches!(self, Subject::Index(..)).into()
     }
 }
 
@@ -71,8 +68,6 @@ struct Row {
     /// The subject, and the numbers of the answer.
     words: Words<7>,
     message: Text,
-    /// For [`Subject::IndexWanted`]: as of which GID this member has answered.
-    told: AtomicU64,
 }
 
 /// The latest answers. They travel as schema changes, so one helper at a time writes them.
@@ -88,7 +83,7 @@ impl Answers {
     fn rows(&self, subject: Subject) -> impl Iterator<Item = (&Row, [u64; 7])> {
         let used = self.rings[subject.ring()]
             .iter()
-            .take(self.mark(subject) as usize);
+            .take(self.added[subject.ring()].load(Ordering::SeqCst) as usize);
         used.map(|row| (row, row.words.load()))
             .filter(move |(_, words)| words[..2] == subject.words())
     }
@@ -106,7 +101,6 @@ impl Answers {
         );
         let [first, second] = answer.value;
         row.message.set(&answer.message);
-        row.told.store(0, Ordering::SeqCst);
         row.words.store(&[
             kind,
             id,
@@ -127,30 +121,6 @@ impl Answers {
                 ..Answer::new(MemberId(member as u16), Gid(since), [first, second])
             },
         )
-    }
-
-    /// A number for [`Answers::may_have_lost`].
-    pub fn mark(&self, subject: Subject) -> u64 {
-        self.added[subject.ring()].load(Ordering::SeqCst)
-    }
-
-    /// Whether an answer that came after this mark may have been pushed out.
-    pub fn may_have_lost(&self, subject: Subject, mark: u64) -> bool {
-        self.mark(subject) > mark + ANSWERS_KEPT as u64
-    }
-
-    /// The last GID at which a member has asked, if this one has not answered since.
-    pub fn asked(&self, wanted: Subject) -> Option<Gid> {
-        let open = self
-            .rows(wanted)
-            .filter(|(row, words)| words[3] > row.told.load(Ordering::SeqCst));
-        open.map(|(_, words)| Gid(words[3])).max()
-    }
-
-    /// Called by the process that builds indexes, when it has answered as of `gid`.
-    pub fn told(&self, wanted: Subject, gid: Gid) {
-        self.rows(wanted)
-            .for_each(|(row, _)| row.told.store(gid.0, Ordering::SeqCst));
     }
 
     /// Forgets all answers, because GIDs begin anew.
@@ -187,11 +157,7 @@ mod tests {
         assert!(table.about(INDEX).eq([objection, consent(3, 5)]));
         table.record(INDEX, &consent(2, 6));
         assert!(table.about(INDEX).eq([consent(2, 6), consent(3, 5)]));
-        for other in [
-            Subject::Index(1, 16400),
-            Subject::IndexWanted(0, 16400),
-            Subject::Question(Gid(16400)),
-        ] {
+        for other in [Subject::Index(1, 16400), Subject::Question(Gid(16400))] {
             assert_eq!(table.about(other).count(), 0);
         }
         table.clear();
@@ -199,27 +165,15 @@ mod tests {
     }
 
     #[test]
-    fn only_indexes_push_out_an_index_and_that_is_known() {
+    fn only_indexes_push_out_an_index() {
         let region = Region::new(1, 16);
         let table = region.shared().answers();
-        let mark = table.mark(INDEX);
         table.record(INDEX, &consent(2, 1));
         for other in 1..=ANSWERS_KEPT as u32 {
-            assert!(table.about(INDEX).count() == 1 && !table.may_have_lost(INDEX, mark));
+            assert_eq!(table.about(INDEX).count(), 1);
             table.record(Subject::Question(Gid(other.into())), &consent(2, 2));
             table.record(Subject::Index(0, other), &consent(2, 2));
         }
-        assert!(table.about(INDEX).count() == 0 && table.may_have_lost(INDEX, mark));
-    }
-
-    #[test]
-    fn an_answer_from_before_a_question_leaves_it_open() {
-        let region = Region::new(1, 16);
-        let (table, wanted) = (region.shared().answers(), Subject::IndexWanted(0, 16400));
-        table.record(wanted, &consent(2, 10));
-        table.told(wanted, Gid(9));
-        assert_eq!(table.asked(wanted), Some(Gid(10)));
-        table.told(wanted, Gid(10));
-        assert_eq!(table.asked(wanted), None);
+        assert_eq!(table.about(INDEX).count(), 0);
     }
 }

@@ -30,7 +30,7 @@ use super::watchers::Watched;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::locks::lock_state::SharedLockState;
-use crate::mode::Release;
+use crate::release;
 
 /// All parts. Each begins on a cache line of its own.
 #[repr(C)]
@@ -72,9 +72,8 @@ pub struct Membership {
     pub group_name: Text,
     /// Reason why the group failed on this server. Written by the coordinator before `state`.
     pub failure: Text<64>,
-    /// The [level](Release::level) of the oldest release among the members. Written by the
-    /// coordinator.
-    pub features: AtomicU32,
+    /// The [level](release) of the group. Written at server start, and by the coordinator.
+    pub level: AtomicU32,
     /// 1 once the group gives versions to columns. Written at server start, when the server enters
     /// a group, and by the coordinator.
     pub column_versions: AtomicU32,
@@ -95,7 +94,7 @@ impl Default for Membership {
             group_id: AtomicU64::new(0),
             group_name: Text::default(),
             failure: Text::default(),
-            features: AtomicU32::new(0),
+            level: AtomicU32::new(0),
             column_versions: AtomicU32::new(0),
             recovered_gid: AtomicU64::new(0),
         }
@@ -148,9 +147,9 @@ impl Membership {
         GroupId(self.group_id.load(Ordering::Relaxed))
     }
 
-    /// The level of the oldest release among the members.
-    pub fn features(&self) -> u8 {
-        self.features.load(Ordering::Relaxed) as u8
+    /// The level of the group.
+    pub fn level(&self) -> u8 {
+        self.level.load(Ordering::Relaxed) as u8
     }
 
     /// Whether the group gives versions to columns.
@@ -164,9 +163,9 @@ impl Membership {
             .store(are_given.into(), Ordering::SeqCst);
     }
 
-    /// Whether all members run this release or a later one.
-    pub fn all_run(&self, release: Release) -> bool {
-        self.features() >= release.level()
+    /// See [`release::may_have_previous`].
+    pub fn may_have_previous_release(&self) -> bool {
+        release::may_have_previous(self.level())
     }
 }
 
@@ -248,6 +247,8 @@ pub struct Reports {
     pub engine_problem: Text,
     /// Why this server is still joining; empty if there is no reason yet.
     pub join_problem: Text,
+    /// What an administrator must do about an upgrade, so that this member opens; or empty.
+    pub upgrade_step: Text,
     /// The `GroupState` that is shown while this member is online.
     pub online_as: AtomicU32,
     /// Whether this server's disks take writes.

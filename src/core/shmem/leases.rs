@@ -7,10 +7,8 @@ use crate::limits::MEMBERS_MAX;
 /// Why a member has no read lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NoLease {
-    /// The group has no leases.
-    LocalLocks = 1,
     /// The member is not connected, is silent, or gets nowhere in the total order.
-    Away,
+    Away = 1,
     /// It is a witness.
     Witness,
     /// It does not vote.
@@ -26,8 +24,7 @@ pub enum NoLease {
 }
 
 impl NoLease {
-    const ALL: [NoLease; 8] = [
-        Self::LocalLocks,
+    const ALL: [NoLease; 7] = [
         Self::Away,
         Self::Witness,
         Self::NoVote,
@@ -41,7 +38,6 @@ impl NoLease {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Self::LocalLocks => "local_locks",
             Self::Away => "away",
             Self::Witness => "witness",
             Self::NoVote => "no_vote",

@@ -88,7 +88,7 @@ mod tests {
             };
             scoped(database)(key).hash ^ key.hash
         };
-        assert_eq!(hash(0, 16384), 0, "keys of earlier releases stay");
+        assert_eq!(hash(0, 16384), 0, "stored keys stay");
         assert_ne!(hash(5, 16384), 0);
         assert_ne!(hash(5, 16384), hash(6, 16384));
         assert_eq!((hash(5, 1260), hash(6, 1260)), (0, 0));

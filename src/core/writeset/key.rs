@@ -90,7 +90,7 @@ pub struct Key {
     /// the transaction's snapshot shows.
     pub lock_gid: Gid,
     /// OID of the relation, for the DETAIL of an error. It influences the verdict only for keys of
-    /// relations, if a member has a reservation.
+    /// relations, in stored logs with a reservation.
     pub relation: u32,
     /// Lock mode of the key.
     pub mode: LockMode,

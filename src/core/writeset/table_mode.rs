@@ -72,13 +72,13 @@ pub const COMER: TableKey = (What::Relation, ENTRY, KEY_RELATION);
 /// Key of a transaction that names new index entries, but not their ranges.
 pub const UNRANGED: TableKey = (What::Unranged, ENTRY, KEY_RELATION);
 /// Key of a transaction that names new index entries, but neither their paths nor those of GIN.
-/// Releases before 0.6.0 lack it, so nobody searches in that detail beside their writers.
+/// Stored logs may lack it, so nobody searches in that detail beside their writers.
 pub const UNNAMED: TableKey = (What::Unnamed, ENTRY, KEY_RELATION);
 /// Key of a transaction that locks rows.
 pub const ROW_LOCKER: TableKey = (What::Locks, KeyShare, LOCK);
-/// Key of a schema change that has ACCESS SHARE. Releases before 0.5.0 have no key against it.
+/// Key of a schema change that has ACCESS SHARE.
 pub const REFERRER: TableKey = (What::Definition, KeyShare, LOCK);
-/// Key of a lock in ROW EXCLUSIVE mode. Releases before 0.5.0 have no key against it.
+/// Key of a lock in ROW EXCLUSIVE mode.
 pub const INTENT: TableKey = (What::Intent, KeyShare, KEY_RELATION);
 
 const LOCK: u8 = KEY_RELATION | KEY_LOCK_ONLY;

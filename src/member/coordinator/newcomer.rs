@@ -9,7 +9,7 @@ use crate::member::resync::{self};
 use crate::member::site::{self, all_seeds, configured, site_of};
 use crate::member::{backup, no_data, rejoin};
 use crate::pg::guard::Result;
-use crate::pg::{self, backend, elog, guc, shmem, sys};
+use crate::pg::{backend, elog, shmem, sys};
 use crate::process::{databases, left};
 use pgr_core::datadir::database_list::{Entry, List};
 use pgr_core::datadir::group_file::{DIR, INVITATION, State};
@@ -17,7 +17,7 @@ use pgr_core::datadir::resync_files::{self, Successor};
 use pgr_core::gcs::options::{Network, Options};
 use pgr_core::group_state::MemberRole;
 use pgr_core::ids::{GroupId, Oid};
-use pgr_core::mode::Release;
+use pgr_core::release;
 use pgr_core::runtime::{join, start};
 use pgr_core::shmem::SlotNo;
 use std::cell::RefCell;
@@ -75,7 +75,7 @@ impl Newcomer {
 
     /// Replaces the data of a member that has ended for this reason, if it is time to try.
     pub fn replace_data(&mut self, reason: &str) -> Result<()> {
-        if let Some(why) = resync::forbidden().filter(|_| guc::provider().is_none()) {
+        if let Some(why) = resync::forbidden() {
             shmem::group().failure.set(&format!(
                 "{reason}; this server keeps its data, because {why}"
             ));
@@ -142,13 +142,11 @@ fn has_command() -> bool {
     shmem::server().command_pid.load(SeqCst) != 0
 }
 
-/// `replication_provider` allows a copy to replace more, or forbids one. Neither asks for a join.
 fn is_meant_to_join(options: &Options) -> bool {
     matches!(&options.network, Network::Tcp { seeds, .. } if !seeds.is_empty())
         && [&options.secret, INVITATION]
             .iter()
             .any(|file| Path::new(file).exists())
-        && !pg::resync::is_provider_set()
         && left::database() == 0
         && !start::has_had_log(&Path::new(shmem::DATA_DIR).join(DIR))
 }
@@ -193,6 +191,11 @@ fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attem
     let site = site::describe(false)?;
     let (seed, state) = guest::find(&site, &seeds, GroupId::ANY, go_on)?;
     *pause = LONG_PAUSE;
+    if state.level < release::PREVIOUS {
+        return Err(
+            "the group has a release that is too old for this server; upgrade it first".into(),
+        );
+    }
     site.disk().map_err(|e| e.to_string())?;
     guest::await_verdict(&mut OwnDataSearch::default(), go_on)?;
     if site.role != MemberRole::Witness {
@@ -232,9 +235,6 @@ fn join_again(group: GroupId, go_on: GoOn<'_>) -> Attempt {
 
 /// Takes the position of another member without its data. The databases of `list` close.
 fn become_witness(of_member: State, database: u32, list: &List) -> Attempt {
-    if Release::of(of_member.features) < Release::V0_3 {
-        return Err("members of an earlier release can't work with a witness".into());
-    }
     let state = State {
         database: Oid(database),
         ..of_member

@@ -54,10 +54,8 @@ pub(super) fn serve() -> Option<SlotNo> {
                     | ToCoordinator::OrderBarrier { ticket }
                     | ToCoordinator::ColumnVersions { ticket, .. }
                     | ToCoordinator::AwaitVisibleEverywhere { ticket, .. }
-                    | ToCoordinator::AwaitFree { ticket, .. }
                     | ToCoordinator::NextHolder { ticket, .. }
-                    | ToCoordinator::CheckRead { ticket, .. }
-                    | ToCoordinator::Reserve { ticket, .. },
+                    | ToCoordinator::CheckRead { ticket, .. },
                 ) => answer(from, ToWorker::NotPrimary { ticket }),
                 _ => {}
             }

@@ -147,11 +147,8 @@ impl PgHost {
                 origin,
             },
             Outcome::BarrierReached { gid } => ToWorker::BarrierReached { ticket, gid },
-            Outcome::Reserved { relation, member } => ToWorker::Reserved {
-                ticket,
-                relation,
-                member,
-            },
+            Outcome::Locked { relation } => ToWorker::Locked { ticket, relation },
+            Outcome::AskFirst => ToWorker::AskFirst { ticket },
             Outcome::ColumnVersions { first } => ToWorker::ColumnVersions { ticket, first },
             Outcome::BelowFloor => ToWorker::BelowFloor { ticket },
             Outcome::Fragment { kept } => ToWorker::Fragment { ticket, kept },

@@ -41,6 +41,7 @@ impl PgHost {
                 ticket,
                 changeset,
                 claim,
+                encloses,
             } => {
                 if let Some(changeset) = self.accept(changeset) {
                     tell_core(
@@ -50,6 +51,7 @@ impl PgHost {
                             ticket,
                             changeset,
                             claim,
+                            encloses,
                         },
                     );
                 }
@@ -155,32 +157,6 @@ impl PgHost {
                     Event::OrderBarrier {
                         worker: from.0,
                         ticket,
-                    },
-                );
-            }
-            ToCoordinator::Reserve {
-                ticket,
-                relations,
-                waits,
-            } => {
-                tell_core(
-                    out,
-                    Event::Reserve {
-                        worker: from.0,
-                        ticket,
-                        relations,
-                        waits,
-                    },
-                );
-            }
-            ToCoordinator::Release => tell_core(out, Event::Release { worker: from.0 }),
-            ToCoordinator::AwaitFree { ticket, relation } => {
-                tell_core(
-                    out,
-                    Event::AwaitFree {
-                        worker: from.0,
-                        ticket,
-                        relation,
                     },
                 );
             }

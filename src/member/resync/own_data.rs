@@ -79,8 +79,7 @@ fn loss(database: u32) -> Result<Option<String>> {
             "it has other databases, such as \"{name}\", which would be lost"
         )));
     }
-    // An administrator who names providers has agreed that these are replaced.
-    if guc::provider().is_some() {
+    if guc::resync() == guc::Resync::Overwrite && databases::has_group() {
         return Ok(None);
     }
     if is_sealed() {

@@ -8,7 +8,6 @@ use crate::pg::{backend, latch, query, resync, shmem, transaction};
 use crate::process::databases;
 use pgr_core::datadir::resync_files::archive::{self, Packer, Tablespaces};
 use pgr_core::datadir::resync_files::{self, TABLESPACES};
-use pgr_core::mode::Release;
 use pgr_core::moving::transfer::CHUNK_BYTES;
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -64,10 +63,7 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
     let homes = resync_files::database_homes(packer.data_dir).map_err(failed)?;
     let tablespaces = named(resync_files::tablespaces(packer.data_dir).map_err(failed)?)?;
     resync::backup_start()?;
-    let size = match shmem::group().all_run(Release::V0_6) {
-        true => packer.sizes(&tablespaces),
-        false => archive::size(packer.data_dir, tablespaces.keys().copied()),
-    };
+    let size = packer.sizes(&tablespaces);
     shmem::server().copy_sizes[of_worker() as usize].store(size.map_err(failed)?, Relaxed);
     packer.data(&tablespaces).map_err(failed)?;
     latch::fail_point(c"replication-copy-send")?;
@@ -88,7 +84,7 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
         let message = "a database was moved to another tablespace meanwhile";
         return Err(PgError::new("55000", message));
     }
-    if shmem::group().all_run(Release::V0_7) {
+    if !shmem::group().may_have_previous_release() {
         packer.offer(&super::offer::make()?).map_err(failed)?;
     }
     let mut nth = 0;

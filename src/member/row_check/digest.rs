@@ -7,9 +7,8 @@
 
 use super::sql;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{query, shmem, transaction};
-use pgr_core::coordinator::row_check::{DAMAGED, UNKNOWN};
-use pgr_core::mode::Release;
+use crate::pg::{query, transaction};
+use pgr_core::coordinator::row_check::DAMAGED;
 use pgr_core::row::piece::Piece;
 use pgr_core::row::text::{self, Columns};
 use pgr_core::writeset::hash::Digest;
@@ -180,12 +179,13 @@ pub(super) fn name(relation: u32) -> Result<String> {
     .ok_or_else(|| unreadable(relation))
 }
 
-/// The hash of a row of a table that is called `t`, and whether it has values by their OIDs.
-pub(super) fn row_hash(relation: u32) -> Result<(String, bool)> {
+/// The hash of a row of a table that is called `t`.
+pub(super) fn row_hash(relation: u32) -> Result<String> {
     let mut query = |sql: &str| sql::first(sql, None).map(Option::unwrap_or_default);
-    let Columns { list, has_oids } = text::columns(relation, &mut query)?;
-    let hash = format!("hashtextextended(ROW({list})::text COLLATE \"C\", 0)");
-    Ok((hash, has_oids))
+    let Columns { list, .. } = text::columns(relation, &mut query)?;
+    Ok(format!(
+        "hashtextextended(ROW({list})::text COLLATE \"C\", 0)"
+    ))
 }
 
 /// The state of the composite types and enums in a table's rows, as of the transaction's snapshot.
@@ -211,14 +211,7 @@ pub(super) fn type_state(relation: u32) -> Result<Option<String>> {
 /// Reads a piece with the snapshot of the current transaction, which has locked the table.
 pub(super) fn read(piece: &Piece) -> Result<Read> {
     let relation = piece.relation;
-    let (name, (hash, has_oids)) = (name(relation)?, row_hash(relation)?);
-    // Earlier releases print such values by name, so their digests would contradict this one.
-    if has_oids && !shmem::group().all_run(Release::V0_3) {
-        return Ok(Read {
-            name: sql::shown(&name),
-            ..Read::without_rows(piece, UNKNOWN)
-        });
-    }
+    let (name, hash) = (name(relation)?, row_hash(relation)?);
     let digest = |hash: &str| {
         format!("hashtextextended(concat_ws(' ', count(*), sum({hash})) COLLATE \"C\", 0)")
     };

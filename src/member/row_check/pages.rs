@@ -26,7 +26,7 @@ pub(super) fn read(piece: &Piece, mut snapshot: Snapshot) -> Result<Read> {
     let (table, horizon) = (piece.relation, Horizon::of(snapshot));
     let unreadable = || digest::unreadable(table);
     let file = format!("SELECT relfilenode FROM pg_class WHERE oid = {table}");
-    let (first_file, hash) = (query::first(&file)?, digest::row_hash(table)?.0);
+    let (first_file, hash) = (query::first(&file)?, digest::row_hash(table)?);
     let size = format!("SELECT pg_relation_size({table}) / {}", sys::BLCKSZ);
     let end = query::first(&size)?.and_then(|pages| pages.parse::<u32>().ok());
     let end = end.ok_or_else(unreadable)?;

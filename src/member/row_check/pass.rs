@@ -10,8 +10,6 @@ use crate::process::{databases, membership};
 use pgr_core::bounds;
 use pgr_core::coordinator::row_check::{Content, Finding};
 use pgr_core::datadir::comparisons::Progress;
-use pgr_core::ids::Oid;
-use pgr_core::mode::Release;
 use pgr_core::row::piece::Piece;
 use pgr_core::shmem::row_hashes::GROUPS;
 use std::collections::VecDeque;
@@ -163,15 +161,13 @@ impl Pass {
         ))?;
         let is_large = pages
             .is_some_and(|pages| bounds::COMPARED_WHOLE_PAGES_MAX.is_exceeded_by(pages as usize));
-        Ok(Some(
-            if !is_large || !shmem::group().all_run(Release::V0_6) {
-                Piece::whole(self.groups, relation)
-            } else if have_one_order() && has_key(relation)? {
-                Piece::first(self.groups, relation, rows_per_page(relation)?)
-            } else {
-                Piece::by_pages(self.groups, relation)
-            },
-        ))
+        Ok(Some(if !is_large {
+            Piece::whole(self.groups, relation)
+        } else if have_one_order() && has_key(relation)? {
+            Piece::first(self.groups, relation, rows_per_page(relation)?)
+        } else {
+            Piece::by_pages(self.groups, relation)
+        }))
     }
 
     fn take(&mut self, finding: Finding, checker: &Checker<'_>) {
@@ -223,12 +219,7 @@ impl Pass {
             return self.end_round();
         };
         (self.last, self.asked) = (next.clone(), Some(Instant::now()));
-        say(match shmem::group().all_run(Release::V0_6) {
-            true => Content::AskPiece(next),
-            false => Content::Ask {
-                relation: Oid(next.relation),
-            },
-        })?;
+        say(Content::AskPiece(next))?;
         Ok(leads())
     }
 
@@ -251,9 +242,7 @@ impl Pass {
             ),
         );
         let Some(next) = numbers().filter(|n| *n > membership::number()).min() else {
-            if shmem::group().all_run(Release::V0_6) {
-                say(Content::End)?;
-            }
+            say(Content::End)?;
             return Ok(false);
         };
         shmem::chores().checks.groups.store(self.groups, SeqCst);

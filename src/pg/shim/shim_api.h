@@ -97,7 +97,6 @@ typedef struct PgrNode
 typedef enum PgrTimer
 {
 	PGR_TIMER_ADVISORY,
-	PGR_TIMER_UNASKED,
 	PGR_TIMERS,
 } PgrTimer;
 
@@ -244,17 +243,6 @@ typedef struct PgrHashedRow
 	bool		found;
 } PgrHashedRow;
 
-/* An index that all members build. */
-typedef struct PgrNewIndex
-{
-	Oid			index;
-	/* Another one after each build */
-	RelFileNumber file;
-	TransactionId xmin;
-	/* Whether this member has built it */
-	bool		is_built;
-} PgrNewIndex;
-
 /* Why this member has to build an index. */
 typedef enum PgrIndexState
 {
@@ -337,7 +325,6 @@ extern int	pgr_shim_local_unpin(Oid relation, ErrorData **edata);
 /* shim_resync.c */
 extern void pgr_shim_on_quit(void (*handler) (int));
 extern bool pgr_shim_restarts_after_crash(void);
-extern bool pgr_shim_is_provider_set(void);
 extern void pgr_shim_terminate_sessions(const Oid *databases, size_t count);
 extern int	pgr_shim_backup_start(ErrorData **edata);
 extern int	pgr_shim_backup_stop(const char **label, ErrorData **edata);
@@ -432,7 +419,6 @@ extern LocalTransactionId pgr_shim_local_xid(void);
 extern bool pgr_shim_in_vacuum(void);
 extern int	pgr_shim_autovacuum(int process);
 extern void pgr_shim_cancel(int process, LocalTransactionId transaction);
-extern bool pgr_shim_is_serialization_failure(void);
 extern void pgr_shim_terminate(int pid);
 extern int	pgr_shim_before_exit(pg_on_exit_callback callback, ErrorData **edata);
 extern int	pgr_shim_helper_start(Oid database, ErrorData **edata);
@@ -486,9 +472,6 @@ extern void pgr_shim_relation_tag(Oid database, Oid relation, LOCKTAG *out);
 extern int	pgr_shim_is_lock_free(Oid relation, LOCKMODE mode, bool *out, ErrorData **edata);
 extern int	pgr_shim_is_exclusive_awaited(bool *out, ErrorData **edata);
 extern int	pgr_shim_is_any_awaited(bool *out, ErrorData **edata);
-extern bool pgr_shim_may_time_out(void);
-extern int	pgr_shim_hold_relation(Oid relation, int mode, int milliseconds, bool *out, ErrorData **edata);
-extern int	pgr_shim_release_held_relation(Oid relation, int mode, bool *out, ErrorData **edata);
 
 /* shim_maintenance.c */
 extern int	pgr_shim_swap_index_files(Oid newid, Oid oldid, ErrorData **edata);
@@ -521,7 +504,6 @@ extern int	pgr_shim_boolean_option(DefElem *option, bool *out, ErrorData **edata
 /* shim_new_index.c */
 extern int	pgr_shim_await_writers(Oid table, ErrorData **edata);
 extern int	pgr_shim_try_share_lock(Oid table, int timeout, bool *out, ErrorData **edata);
-extern int	pgr_shim_next_new(Oid after, PgrNewIndex *out, ErrorData **edata);
 extern int	pgr_shim_build_again(ErrorData **edata);
 extern int	pgr_shim_finish_new(Oid indexid, ErrorData **edata);
 extern int	pgr_shim_make_valid(Oid indexid, bool settles, bool *out, ErrorData **edata);
@@ -668,8 +650,6 @@ extern bool pgr_shim_has_locked_databases(void);
 extern int	pgr_shim_database_name(Oid oid, const char **out, ErrorData **edata);
 extern int	pgr_shim_system_sql(const char *sql, ErrorData **edata);
 extern int	pgr_shim_system_sql_apart(const char *sql, ErrorData **edata);
-extern int	pgr_shim_find_system_view(const char *name, bool *exists, bool *readable,
-									  ErrorData **edata);
 extern int	pgr_shim_sql_first(const char *sql, const char **out, ErrorData **edata);
 extern int	pgr_shim_sql_first_of_table(const char *sql, Oid table, const char **out, ErrorData **edata);
 extern int	pgr_shim_next_transaction(ErrorData **edata);
@@ -680,7 +660,6 @@ extern int	pgr_shim_queue_notifies(bool ordered, int *queued, ErrorData **edata)
 extern int	pgr_shim_rows_begin(FunctionCallInfo fcinfo, void **out, ErrorData **edata);
 extern int	pgr_shim_rows_add(FunctionCallInfo fcinfo, void *state, const char *const *values,
 							  ErrorData **edata);
-extern int	pgr_shim_append(StringInfo to, const char *bytes, int length, ErrorData **edata);
 extern int	pgr_shim_set_default_read_only(bool on, ErrorData **edata);
 
 /* shim_drain.c */
@@ -699,15 +678,15 @@ extern bool pgr_shim_changed_environment(void);
 
 /* shim_settings.c */
 extern bool pgr_shim_is_computed(Relation index);
-extern bool pgr_shim_is_group_xids_set(void);
 extern bool pgr_shim_has_own_method(Relation index);
 extern int	pgr_shim_runs_foreign_code(Oid relation, bool computes, bool *out, ErrorData **edata);
-extern int	pgr_shim_settings(bool with_privileged, bool with_custom, List **out, ErrorData **edata);
+extern int	pgr_shim_settings(bool with_custom, List **out, ErrorData **edata);
 extern int	pgr_shim_begin_settings(const char *const *assignments, int n, int *level, ErrorData **edata);
 extern int	pgr_shim_keep_settings(const char *const *assignments, int n, ErrorData **edata);
 extern int	pgr_shim_end_settings(int level, ErrorData **edata);
 extern bool pgr_shim_allows_alter_system(void);
 extern bool pgr_shim_is_above_files(const char *name);
+extern bool pgr_shim_is_set(const char *name);
 extern bool pgr_shim_is_of_server(const char *name);
 extern const char *pgr_shim_setting(const char *name);
 extern bool pgr_shim_awaits_standby(void);
@@ -1060,17 +1039,6 @@ extern int	pgr_shim_start_slot_at(XLogRecPtr lsn, ErrorData **edata);
 extern int	pgr_shim_pstrdup(const char *text, const char **out, ErrorData **edata);
 
 /* shim_xids.c */
-
-/* What a query does with transaction IDs.  Shared tables are the permanent ones of users. */
-typedef struct PgrXidUses
-{
-	bool		reads_xmin;		/* of a shared table */
-	bool		stores_xid;		/* its own, in a shared table */
-	bool		takes_snapshot; /* as a value */
-	bool		has_tables;
-	bool		has_shared_tables;
-} PgrXidUses;
-
 extern void pgr_shim_watch_xids(void);
 
 /* shim_news.c */
@@ -1078,7 +1046,6 @@ extern uint64 pgr_shim_news(void);
 extern void pgr_shim_sleep(long timeout_ms, uint32 wait_event);
 extern void pgr_shim_watch_functions(void);
 extern bool pgr_shim_checks_foreign_key(void);
-extern bool pgr_shim_waits_for_others(void);
 
 /* shim_ctid.c */
 extern void pgr_shim_forget_plans(void);

@@ -998,13 +998,6 @@ pgr_shim_cancel(int process, LocalTransactionId transaction)
 		kill(pid, SIGINT);
 }
 
-/* Is the error that was caught a serialization failure? */
-bool
-pgr_shim_is_serialization_failure(void)
-{
-	return geterrcode() == ERRCODE_T_R_SERIALIZATION_FAILURE;
-}
-
 void
 pgr_shim_terminate(int pid)
 {

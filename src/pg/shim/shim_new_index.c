@@ -28,36 +28,6 @@
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
-static void
-next_new(Oid after, PgrNewIndex *out)
-{
-	PgrIndexState state = pgr_next_unfinished(after, &out->index);
-	HeapTuple	tuple;
-
-	while (state == INDEX_ASIDE)
-		state = pgr_next_unfinished(out->index, &out->index);
-	if (state == INDEX_FINISHED)
-	{
-		out->index = InvalidOid;
-		return;
-	}
-	out->is_built = state == INDEX_BUILT;
-	tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(out->index));
-	if (HeapTupleIsValid(tuple))
-	{
-		out->file = ((Form_pg_class) GETSTRUCT(tuple))->relfilenode;
-		out->xmin = HeapTupleHeaderGetXmin(tuple->t_data);
-		ReleaseSysCache(tuple);
-	}
-}
-
-/* Finds the next index after "after" that members build together; 0 if none. */
-int
-pgr_shim_next_new(Oid after, PgrNewIndex *out, ErrorData **edata)
-{
-	GUARD(next_new(after, out));
-}
-
 /* Makes this server build all new indexes again. */
 static void
 build_again(void)

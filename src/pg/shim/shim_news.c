@@ -122,12 +122,3 @@ pgr_shim_checks_foreign_key(void)
 	return InNoForceRLSOperation();
 }
 
-/* Does the process wait for its client, a lock, a time or another server?  For signal handlers. */
-bool
-pgr_shim_waits_for_others(void)
-{
-	uint32		class = *(volatile uint32 *) my_wait_event_info & 0xFF000000U;
-
-	return class == PG_WAIT_CLIENT || class == PG_WAIT_LOCK || class == PG_WAIT_TIMEOUT ||
-		class == PG_WAIT_EXTENSION;
-}

@@ -30,12 +30,6 @@ pgr_shim_restarts_after_crash(void)
 	return restart_after_crash;
 }
 
-bool
-pgr_shim_is_provider_set(void)
-{
-	return find_option("replication_provider", false, true, LOG)->source != PGC_S_DEFAULT;
-}
-
 /* Like TerminateOtherDBBackends, which needs a user and refuses prepared transactions. */
 void
 pgr_shim_terminate_sessions(const Oid *databases, size_t count)

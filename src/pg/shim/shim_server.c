@@ -578,25 +578,6 @@ pgr_shim_system_sql_apart(const char *sql, ErrorData **edata)
 	PGR_GUARD(edata, system_sql_apart(sql));
 }
 
-static void
-find_system_view(const char *name, bool *exists, bool *readable)
-{
-	Oid			view;
-
-	StartTransactionCommand();
-	view = get_relname_relid(name, PG_CATALOG_NAMESPACE);
-	*exists = OidIsValid(view);
-	*readable = *exists &&
-		pg_class_aclcheck(view, ROLE_PG_MONITOR, ACL_SELECT) == ACLCHECK_OK;
-	CommitTransactionCommand();
-}
-
-int
-pgr_shim_find_system_view(const char *name, bool *exists, bool *readable, ErrorData **edata)
-{
-	PGR_GUARD(edata, find_system_view(name, exists, readable));
-}
-
 /* The result is in the caller's memory context; NULL if there is no row. */
 static char *
 sql_first(const char *sql)
@@ -778,12 +759,6 @@ pgr_shim_rows_add(FunctionCallInfo fcinfo, void *state, const char *const *value
 {
 	PGR_GUARD(edata, tuplestore_puttuple(((ReturnSetInfo *) fcinfo->resultinfo)->setResult,
 							  BuildTupleFromCStrings((AttInMetadata *) state, (char **) values)));
-}
-
-int
-pgr_shim_append(StringInfo to, const char *bytes, int length, ErrorData **edata)
-{
-	PGR_GUARD(edata, appendBinaryStringInfo(to, bytes, length));
 }
 
 int

@@ -142,7 +142,7 @@ begin_stand_in(void)
 	/* A cancel must not find the session outside of a block. */
 	HOLD_INTERRUPTS();
 	RestartTransactionBlock();
-	/* So it asks for no reservation, and waits for no safe snapshot. */
+	/* So it waits for no safe snapshot. */
 	XactReadOnly = true;
 	XactIsoLevel = XACT_READ_COMMITTED;
 	RESUME_INTERRUPTS();

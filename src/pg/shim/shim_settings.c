@@ -192,7 +192,7 @@ travels(const struct config_generic *setting)
 }
 
 static List *
-settings(bool with_privileged, bool with_custom)
+settings(bool with_custom)
 {
 	int			n;
 	struct config_generic **all = get_guc_variables(&n);
@@ -202,11 +202,11 @@ settings(bool with_privileged, bool with_custom)
 	{
 		/* A library that is not loaded here may need a superuser for its parameter. */
 		bool		is_privileged = all[i]->context == PGC_SUSET ||
-			(with_privileged && (all[i]->flags & GUC_CUSTOM_PLACEHOLDER) != 0 &&
+			((all[i]->flags & GUC_CUSTOM_PLACEHOLDER) != 0 &&
 			 (all[i]->scontext == PGC_SUSET || all[i]->scontext == PGC_SU_BACKEND));
 		const char	mark[] = {is_privileged ? PRIVILEGED : '\0', '\0'};
 
-		if (travels(all[i]) && (with_privileged || !is_privileged) &&
+		if (travels(all[i]) &&
 			(with_custom || strchr(all[i]->name, GUC_QUALIFIER_SEPARATOR) == NULL))
 			list = lappend(list, psprintf("%s%s=%s", mark, all[i]->name,
 										  GetConfigOption(all[i]->name, false, false)));
@@ -217,9 +217,9 @@ settings(bool with_privileged, bool with_custom)
 
 /* The settings of this session, each as "name=value". */
 int
-pgr_shim_settings(bool with_privileged, bool with_custom, List **out, ErrorData **edata)
+pgr_shim_settings(bool with_custom, List **out, ErrorData **edata)
 {
-	GUARD(*out = settings(with_privileged, with_custom));
+	GUARD(*out = settings(with_custom));
 }
 
 /*
@@ -304,13 +304,9 @@ pgr_shim_end_settings(int level, ErrorData **edata)
 }
 
 bool
-pgr_shim_is_group_xids_set(void)
+pgr_shim_is_set(const char *name)
 {
-	static const struct config_generic *setting;
-
-	if (setting == NULL)
-		setting = find_option("replication_group_xids", false, false, ERROR);
-	return setting->source != PGC_S_DEFAULT;
+	return find_option(name, false, true, DEBUG1)->source != PGC_S_DEFAULT;
 }
 
 bool

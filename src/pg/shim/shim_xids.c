@@ -5,7 +5,6 @@
 #include "shim.h"
 
 #include "access/sysattr.h"
-#include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/paths.h"
 #include "optimizer/planner.h"
@@ -20,71 +19,20 @@
 /* Rust */
 extern bool pgr_knows_of_xids;
 extern bool pgr_knows_of_ctids;
-extern void pgr_plans_xids(PgrXidUses uses);
 extern void pgr_plans_horizon(void);
 extern void pgr_plans_repeatable_sample(void);
 
 typedef struct Walk
 {
 	List	   *queries;		/* the innermost comes first */
-	bool		is_stored;		/* may the value go into a shared table? */
 	bool		minds_ctids;
-	bool		minds_all;		/* also what an expression uses up */
-	PgrXidUses	uses;
+	bool		reads_xmin;		/* of a shared table */
 } Walk;
-
-static bool
-is_xid_function(Oid function)
-{
-	return function == F_PG_CURRENT_XACT_ID || function == F_PG_CURRENT_XACT_ID_IF_ASSIGNED ||
-		function == F_TXID_CURRENT || function == F_TXID_CURRENT_IF_ASSIGNED;
-}
 
 static bool
 is_snapshot_function(Oid function)
 {
 	return function == F_PG_CURRENT_SNAPSHOT || function == F_TXID_CURRENT_SNAPSHOT;
-}
-
-/* Is the value made of nothing but an ID or a snapshot that this server supplies now? */
-static bool
-is_own(Node *node)
-{
-	for (;;)
-	{
-		if (IsA(node, Var))
-			return ((Var *) node)->varattno == MinTransactionIdAttributeNumber ||
-				((Var *) node)->varattno == MaxTransactionIdAttributeNumber;
-		if (IsA(node, RelabelType))
-			node = (Node *) ((RelabelType *) node)->arg;
-		else if (IsA(node, CoerceViaIO))
-			node = (Node *) ((CoerceViaIO *) node)->arg;
-		else if (!IsA(node, FuncExpr))
-			return false;
-		else if (list_length(((FuncExpr *) node)->args) == 1)
-			node = linitial(((FuncExpr *) node)->args);
-		else
-			return is_xid_function(((FuncExpr *) node)->funcid) ||
-				is_snapshot_function(((FuncExpr *) node)->funcid);
-	}
-}
-
-/* Does an expression use such values up, so that no ID leaves it or enters it? */
-static bool
-is_closed(Node *node)
-{
-	List	   *args;
-
-	if (IsA(node, OpExpr))
-		args = ((OpExpr *) node)->args;
-	else if (IsA(node, FuncExpr))
-		args = ((FuncExpr *) node)->args;
-	else
-		return false;
-	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == F_PG_XACT_COMMIT_TIMESTAMP)
-		return is_own(linitial(args));
-	return list_length(args) == 2 && exprType(node) == BOOLOID &&
-		is_own(linitial(args)) && is_own(lsecond(args));
 }
 
 static bool
@@ -104,9 +52,7 @@ pgr_is_shared_table(const RangeTblEntry *entry)
 static bool
 visit(Node *node, Walk *walk)
 {
-	bool		was_stored = walk->is_stored;
-
-	if (node == NULL || (!walk->minds_all && is_closed(node)))
+	if (node == NULL)
 		return false;
 	if (IsA(node, Var))
 	{
@@ -116,39 +62,22 @@ visit(Node *node, Walk *walk)
 		if (var->varattno != MinTransactionIdAttributeNumber)
 			return false;
 		query = list_nth(walk->queries, var->varlevelsup);
-		walk->uses.reads_xmin |= pgr_is_shared_table(rt_fetch(var->varno, query->rtable));
-	}
-	else if (IsA(node, RangeTblEntry))
-	{
-		walk->uses.has_tables |= is_table((RangeTblEntry *) node);
-		walk->uses.has_shared_tables |= pgr_is_shared_table((RangeTblEntry *) node);
+		walk->reads_xmin |= pgr_is_shared_table(rt_fetch(var->varno, query->rtable));
 	}
 	else if (IsA(node, Query))
 	{
 		Query	   *query = (Query *) node;
 
-		if (query->resultRelation > 0)
-			walk->is_stored = pgr_is_shared_table(rt_fetch(query->resultRelation, query->rtable));
 		walk->queries = lcons(query, walk->queries);
-		query_tree_walker(query, visit, walk, QTW_EXAMINE_RTES_BEFORE | QTW_IGNORE_JOINALIASES);
+		query_tree_walker(query, visit, walk, QTW_IGNORE_JOINALIASES);
 		walk->queries = list_delete_first(walk->queries);
 	}
 	else
 	{
 		if (walk->minds_ctids)
 			pgr_check_ctid_search(node, walk->queries);
-		if (IsA(node, FuncExpr))
-		{
-			Oid			function = ((FuncExpr *) node)->funcid;
-
-			walk->uses.takes_snapshot |= is_snapshot_function(function);
-			walk->uses.stores_xid |= is_xid_function(function) && walk->is_stored;
-		}
-		if (node == (Node *) linitial_node(Query, walk->queries)->returningList)
-			walk->is_stored = false;
 		expression_tree_walker(node, visit, walk);
 	}
-	walk->is_stored = was_stored;
 	return false;
 }
 
@@ -190,23 +119,14 @@ plan_scan(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
 static PlannedStmt *
 plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
-	bool		may_warn = !pgr_knows_of_xids && warns();
-	bool		minds_xids = may_warn && !pgr_has_group_xids();
+	bool		minds_horizon = !pgr_knows_of_xids && !replication_early_xids && warns() &&
+		pgr_has_group_xids() && calls_snapshot_function((Node *) query, NULL);
 	Walk		walk = {.minds_ctids = minds_ctids() && pgr_names_ctid((Node *) query, NULL)};
 
-	/* A trigger assigns to its row without a statement that names the table. */
-	walk.is_stored = minds_xids && DatumGetInt32(OidFunctionCall0(F_PG_TRIGGER_DEPTH)) > 0;
-	if (minds_xids || walk.minds_ctids)
+	if (minds_horizon || walk.minds_ctids)
 		visit((Node *) query, &walk);
-	if (minds_xids)
-		pgr_plans_xids(walk.uses);
-	else if (may_warn && !replication_early_xids && calls_snapshot_function((Node *) query, NULL))
-	{
-		walk = (Walk) {.minds_all = true};
-		visit((Node *) query, &walk);
-		if (walk.uses.reads_xmin)
-			pgr_plans_horizon();
-	}
+	if (minds_horizon && walk.reads_xmin)
+		pgr_plans_horizon();
 	return standard_planner(query, text, options, parameters);
 }
 

@@ -2,7 +2,7 @@
 
 use super::libpq::{Connection, Result};
 
-/// Earlier releases, and databases that are not replicated, lack `pg_stat_replication_databases`.
+/// Databases that are not replicated may lack `pg_stat_replication_databases`.
 const DATABASES: &str =
     "SELECT datname, datallowconn, datname = current_database(), datname = g.database OR EXISTS (
         SELECT FROM pg_shdepend m WHERE (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g')),

@@ -108,7 +108,7 @@ mod tests {
                 name: group.into(),
                 database: Oid(1),
                 gid: Gid::ZERO,
-                features: 0,
+                level: 0,
                 has_column_versions: false,
             };
             why_not_restored(&source, Some(&group), noted)

@@ -21,10 +21,11 @@ const SERVER: &str = "SELECT to_regproc('postgres_r_version') IS NOT NULL,
         to_regproc('pg_stat_get_replication_clock') IS NOT NULL,
         nullif(current_setting('pgr.machine', true), ''),
         substring(current_setting('server_version') FROM '^[0-9.]+'),
-        to_regproc('pg_stat_get_replication_versions') IS NOT NULL
+        to_regproc('pg_stat_get_replication_versions') IS NOT NULL,
+        NOT EXISTS (SELECT FROM pg_shdepend WHERE (refclassid, deptype) = ('pg_database'::regclass, 'w'))
     FROM pg_stat_archiver";
 
-/// Data of stock PostgreSQL lacks the function until all members run 0.6.0.
+/// Data of stock PostgreSQL lacks the function until an upgrade has completed its catalogs.
 const RELEASE: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([^,]*)')";
 
 const VERSIONS: &str = "SELECT * FROM pg_stat_get_replication_versions()";
@@ -64,6 +65,8 @@ pub struct Facts {
     pub secrets: Secrets,
     /// Whether only roles with reserved connections get in.
     pub is_full: bool,
+    /// Whether the group has been upgraded, and does not replicate new databases.
+    pub keeps_new_databases: bool,
     /// The node of Kubernetes on which it runs.
     pub machine: Option<String>,
     /// By how many seconds the time of the last commit is ahead of its clock.
@@ -175,6 +178,7 @@ impl Facts {
             backlog,
             secrets: Secrets::ask(server)?,
             is_full: server.query_one(IS_FULL)?.is_true(0),
+            keeps_new_databases: report.state == "online" && row.is_true(9) && row.is_true(10),
             machine: row.get(7).map(Into::into),
             commit_lead: lead.transpose()?.flatten().and_then(|row| row.number(0)),
             max_absence: absence.transpose()?.flatten().and_then(|row| row.number(0)),

@@ -58,6 +58,11 @@ impl Survey {
         (found.notes).extend(unknown.map(|(id, _)| {
             format!("member {id} has not told its version of PostgreSQL, which members do when all run release 0.7.0")
         }));
+        if all.iter().any(|(_, facts)| facts.keeps_new_databases) {
+            found.problems.push(
+                "new databases and logical slots stay on their members, until all members with data are connected and agree; ALTER SYSTEM UPDATE REPLICATION tells which one does not".into(),
+            );
+        }
         found.add_clocks(&all);
         found.add_commit_times(&all);
         found.add_machines(&all, self.0.len());
@@ -407,10 +412,10 @@ mod tests {
             }],
             ..Facts::default()
         };
-        let found = findings([with("0.4.0", false), with("0.5.0", true)]);
+        let found = findings([with("0.6.0", false), with("0.7.0", true)]);
         assert_eq!(
             found.notes[0],
-            r#"members differ in their release: "0.4.0" on member 1; "0.5.0" on member 2"#
+            r#"members differ in their release: "0.6.0" on member 1; "0.7.0" on member 2"#
         );
         assert_eq!(
             found.problems,

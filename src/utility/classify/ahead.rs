@@ -136,10 +136,8 @@ impl Guess {
         let space = Space::OBJECTS.of(membership::number());
         let lock = Lock::new(space, object(target.class, target.oid), mode);
         self.0.push(lock);
-        self.0.extend(
-            has_remote_locks(lock, crate::pg::shmem::lock_state().mode())
-                .then(|| lock.as_remote_lock()),
-        );
+        self.0
+            .extend(has_remote_locks(lock).then(|| lock.as_remote_lock()));
     }
 
     /// Adds the row of an object in its catalog.

@@ -91,32 +91,3 @@ pub(super) fn names_member<'a>(
         is_number.then(|| (CStr::from_ptr(alter.dbname), number()))
     }
 }
-
-/// Returns the database and the value of ALTER DATABASE ... SET replication_locks. There is no
-/// value for DEFAULT and RESET.
-pub(super) fn sets_locks<'a>(statement: *mut sys::Node) -> Option<(&'a CStr, Option<String>)> {
-    // SAFETY: a node begins with its tag; the casts are to what the tags say. Values of SET are
-    // constants, or lists of them.
-    unsafe {
-        if (*statement).type_ != sys::T_AlterDatabaseSetStmt {
-            return None;
-        }
-        let alter = node::<sys::AlterDatabaseSetStmt>(statement);
-        let name = CStr::from_ptr((*alter.setstmt).name.as_ref()?);
-        if !name.to_bytes().eq_ignore_ascii_case(b"replication_locks") {
-            return None;
-        }
-        let text = |value: *mut sys::Node| {
-            let constant = ((*value).type_ == sys::T_A_Const).then(|| node::<sys::A_Const>(value));
-            let string = constant.filter(|c| c.val.node.type_ == sys::T_String);
-            string.map_or("?".into(), |c| {
-                CStr::from_ptr(c.val.sval.sval).to_string_lossy()
-            })
-        };
-        let values: Vec<_> = nodes((*alter.setstmt).args).map(text).collect();
-        Some((
-            CStr::from_ptr(alter.dbname),
-            (!values.is_empty()).then(|| values.join(", ")),
-        ))
-    }
-}

@@ -14,7 +14,6 @@ use crate::worker::inquiry::{self, Silence};
 use crate::worker::locks::maintenance_workers;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::job::Work;
-use pgr_core::mode::Release;
 use std::ffi::CStr;
 
 struct Leftover {
@@ -98,10 +97,7 @@ fn warn_of_namesakes(list: &sys::List, name: &CStr) -> Result<()> {
 }
 
 fn can_ask() -> bool {
-    shmem::lock_state().mode().maintains_all_members()
-        && shmem::group().all_run(Release::V0_5)
-        && shmem::group().is_online()
-        && !transaction::is_read_only()
+    shmem::group().is_online() && !transaction::is_read_only()
 }
 
 /// The leftovers of this name, in the first schema of the search that has any.

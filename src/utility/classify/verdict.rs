@@ -2,13 +2,13 @@
 
 use super::nodes::{has_option, node, nodes};
 use super::targets::{
-    Persistence, changed_tables, may_be_temporary, named_relation, names_other_database,
-    object_persistence, persistence,
+    Persistence, may_be_temporary, named_relation, names_other_database, object_persistence,
+    persistence,
 };
 use crate::capture::transaction;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{extensions, names, sys};
-use crate::worker::{consistency, group_xid, reservation};
+use crate::pg::{names, sys};
+use crate::worker::{consistency, group_xid};
 use Classification::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::CStr;
@@ -97,17 +97,8 @@ pub(super) fn verdict(
                 Allowed
             }
             sys::T_LockStmt | sys::T_TruncateStmt => {
-                if extensions::is_repack_session() {
-                    reservation::expect(&changed_tables(statement)?);
-                }
-                // The lock would block transactions that are ordered before the reservation. So the
-                // reservation comes first, even if the transaction has a snapshot.
-                if reservation::wants() {
-                    consistency::before_snapshot()?;
-                } else {
-                    consistency::before_statement_without_snapshot()?;
-                }
-                if (*statement).type_ == sys::T_TruncateStmt {
+                consistency::before_statement_without_snapshot()?;
+if (*statement).type_ == sys::T_TruncateStmt {
                     group_xid::before_write()?;
                 }
                 Allowed

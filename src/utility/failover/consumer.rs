@@ -9,7 +9,7 @@ use crate::member::failover::{make, send};
 use crate::pg::decoding::{self, RawRecord};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
-use crate::pg::{elog, query, shmem, sys};
+use crate::pg::{elog, shmem, sys};
 use crate::process::failover;
 use crate::process::wait::{self, Topic};
 use pgr_core::failover::mark::SlotMark;
@@ -58,9 +58,6 @@ pub fn wanted(name: &[u8]) -> Result<()> {
     if !failover::is_member() {
         return Ok(());
     }
-    // The statement must not be retried: the changes that its first run has consumed would be
-    // missing from the second.
-    query::set_may_retry(false);
     let is_own = slots::find(name).is_some_and(|local| !local.failover);
     if copy_id(name).is_some() || !is_own && has_slots() {
         catch_up()?;

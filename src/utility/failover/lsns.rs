@@ -11,7 +11,6 @@ use pgr_core::codec::Codec;
 use pgr_core::failover::position::{Lsn, Reading};
 use pgr_core::ids::Gid;
 use pgr_core::locks::survey::Scope;
-use pgr_core::mode::Release;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -86,7 +85,7 @@ pub(super) fn is_own(lsn: Lsn, passed: Gid) -> bool {
 /// that the consumer misses nothing.
 pub(super) fn meaning(lsn: Lsn) -> Result<Option<Reading>> {
     let role = role();
-    let may_ask = shmem::lock_state().is_on() && shmem::group().all_run(Release::V0_4);
+    let may_ask = shmem::lock_state().has_group();
     let findings = may_ask.then(|| ask::survey(Scope::Lsn { role, lsn }));
     let answers = findings.transpose()?.flatten().unwrap_or_default().details;
     let others = answers.iter().filter_map(|(_, own)| Reading::decoded(own));

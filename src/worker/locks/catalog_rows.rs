@@ -12,7 +12,7 @@ use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle};
 use crate::pg::schema::{self, Object};
-use crate::pg::{backend, locks, shmem, sys};
+use crate::pg::{backend, locks, sys};
 use crate::process::{channel, membership};
 use pgr_core::changeset::LockMode;
 use pgr_core::ids::FIRST_NORMAL_OID;
@@ -48,10 +48,7 @@ pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
     if catalog_locks::may_need(oid) || may_set_hint(oid) {
         lock_catalog_row(oid, tid, Use::Delete, WaitPolicy::Wait {}, true)?;
     }
-    if is_catalog(oid)
-        && scope::current() == Scope::Schema
-        && shmem::lock_state().mode().waits_at_origin()
-    {
+    if is_catalog(oid) && scope::current() == Scope::Schema {
         before_part_changes(oid, tid)?;
     }
     Ok(())
@@ -119,7 +116,7 @@ fn before_part_changes(catalog: u32, tid: sys::ItemPointerData) -> Result<()> {
     let held = tables
         .into_iter()
         .find(|table| holds_at_least(*table, sys::ShareUpdateExclusiveLock));
-    if let Some(table) = held.filter(|_| shmem::lock_state().mode().locks_catalogs()) {
+    if let Some(table) = held {
         let (local, mode) = of_parts_here(catalog, table, LockMode::Update);
         locks::take_tag(&local, mode, true)?;
         acquire(
@@ -139,9 +136,6 @@ fn lock_parts(
     mode: LockMode,
     waits: bool,
 ) -> Result<bool> {
-    if !shmem::lock_state().mode().locks_catalogs() {
-        return Ok(true);
-    }
     for table in tables_of_part(catalog, tid)? {
         if !lock_parts_of(relation::oid(catalog), table, mode, waits)? {
             return Ok(false);
@@ -211,7 +205,6 @@ fn database_of(row: &Row) -> Option<Object> {
 fn may_set_hint(catalog: u32) -> bool {
     catalog == sys::RelationRelationId
         && (scope::current() == Scope::Open || channel::slot().upkeep() == Some(Upkeep::Lazy))
-        && shmem::lock_state().mode().waits_at_origin()
         && objects::can_ask()
 }
 
@@ -260,7 +253,6 @@ fn lock_catalog_row(
     // DROP DATABASE changes these rows only at its turn, where nobody may be in its way.
     if [sys::DatabaseRelationId, sys::DbRoleSettingRelationId].contains(&oid)
         && locks.is_some()
-        && shmem::lock_state().mode().waits_at_origin()
         && let Some(database) = row_at(rel, tid)?.as_ref().and_then(database_of)
     {
         scope::within(Scope::Local, || {

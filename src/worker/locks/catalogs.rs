@@ -14,7 +14,7 @@ use super::objects::{self, can_ask};
 use super::session::with;
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
-use crate::pg::{shmem, sys, transaction};
+use crate::pg::{sys, transaction};
 use crate::process::channel::{self, slot};
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode};
 use pgr_core::session::phase::Phase;
@@ -44,7 +44,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, waits: bool) -> Result<bool>
         return Ok(true);
     };
     let wait_policy = objects::wait_policy(waits);
-    let asks = shmem::lock_state().mode().locks_catalogs() && can_ask();
+    let asks = can_ask();
     let yields = asks && may_wait();
     let pass = |weak| {
         let lock = Lock { mode: weak, ..lock }.as_remote_lock();

@@ -1,17 +1,16 @@
 //! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
 
-use super::locker::{self, LOCKER};
+use super::locker::{self, LOCKER, run};
 use super::session::{me, takes_part, with};
-use super::{ask, objects, prepared, rows, turns};
+use super::{ask, objects, prepared, turns};
 use crate::capture::prepare;
-use crate::capture::relation::described;
 use crate::pg::guard::Result;
 use crate::pg::{group_locks, latch, shmem, sys};
 use crate::process::channel::slot;
 use crate::process::membership;
 use crate::process::wait::{self, RequiredState, Topic, Wait};
-use crate::worker::errors::{serialization, unavailable};
-use crate::worker::{fairness, retry};
+use crate::worker::errors::{self, unavailable};
+use crate::worker::{fresh, optimistic};
 use pgr_core::changeset::Key;
 use pgr_core::ids::Gid;
 use pgr_core::locks::directory::Claim;
@@ -20,30 +19,39 @@ use pgr_core::locks::request::WaitPolicy;
 use pgr_core::shmem::conflicts::Kind;
 use std::sync::atomic::Ordering;
 
+/// What a changeset says about its locks.
+pub struct LastLocks {
+    /// `None` while the group is being formed.
+    pub claim: Option<Claim>,
+    /// The row locks that travel with it.
+    pub enclosed: Vec<Lock>,
+}
+
 /// Takes the last locks before the multicast of a changeset with `keys` of these `relations`.
-/// For those in `coarse`, one key stands for all rows. Returns `None` if the group doesn't lock
-/// across members.
+/// For those in `coarse`, one key stands for all rows. Unless the changeset `may_enclose` row
+/// locks, the transaction has them all afterwards.
 pub fn before_multicast(
     relations: &[u32],
     coarse: &[u32],
     keys: impl Fn() -> Vec<Key>,
-    is_awaited: bool,
-) -> Result<Option<Claim>> {
-    if !shmem::lock_state().is_on() {
-        return Ok(None);
+    may_enclose: bool,
+) -> Result<LastLocks> {
+    if !shmem::lock_state().has_group() || !takes_part() {
+        let claim = shmem::lock_state().has_group().then(Claim::default);
+        return Ok(LastLocks {
+            claim,
+            enclosed: Vec::new(),
+        });
     }
-    if !takes_part() {
-        return Ok(Some(Claim::default()));
-    }
-    let mut claims = with(|s| std::mem::take(&mut s.transaction.claims));
-    if let Some(relation) = rows::claim(&mut claims)? {
-        shmem::count_conflict(relation, Kind::Certification);
-        fairness::lost(relation);
-        retry::refused(relation);
-        let what = described(relation);
-        return Err(serialization().detail(format!(
-            "A transaction of another member has locked a row of {what}."
-        )));
+    let mut put_off = with(|s| std::mem::take(&mut s.transaction.claims));
+    let (has_put_off, mut enclosed) = (!put_off.is_empty(), Vec::new());
+    if has_put_off {
+        put_off.sort_unstable();
+        put_off.dedup();
+        if may_enclose && !shmem::group().may_have_previous_release() {
+            enclosed = run(LOCKER.enclose(&mut put_off))?;
+        }
+        ask_first(&put_off)?;
     }
     LOCKER.give_back();
     LOCKER.end_loans();
@@ -80,8 +88,31 @@ pub fn before_multicast(
     }
     // The worker of a replaced transaction has let go of locks that its helper doesn't take.
     let replaced = || shmem::order().replaced_gid.load(Ordering::SeqCst);
-    let has_waited = |since: Gid| claims.is_empty() && replaced() <= since.0;
-    LOCKER.claim(is_awaited, has_waited).map(Some)
+    let has_waited = |since: Gid| !has_put_off && replaced() <= since.0;
+    let claim = Some(LOCKER.claim(fresh::is_awaited(), has_waited)?);
+    Ok(LastLocks { claim, enclosed })
+}
+
+/// Takes the locks that a changeset has enclosed in vain. Returns what it says the second time.
+pub fn after_left_open(enclosed: &[Lock]) -> Result<LastLocks> {
+    run(LOCKER.goes_on());
+    LOCKER.left_open();
+    ask_first(enclosed)?;
+    LOCKER.give_back();
+    LOCKER.end_loans();
+    Ok(LastLocks {
+        claim: Some(LOCKER.claim(fresh::is_awaited(), |_| false)?),
+        enclosed: Vec::new(),
+    })
+}
+
+fn ask_first(locks: &[Lock]) -> Result<()> {
+    let Some(relation) = run(LOCKER.ask_first(locks))? else {
+        return Ok(());
+    };
+    shmem::count_conflict(relation, Kind::Certification);
+    optimistic::lost();
+    Err(errors::locked(relation))
 }
 
 fn gate(mode: Mode) -> Lock {

@@ -28,7 +28,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     );
     if is_brief
         || TAKES_PART.get() != Some(true)
-        || !shmem::lock_state().is_on()
+        || !shmem::lock_state().has_group()
         || channel::phase() != Phase::Open
     {
         return Ok(());
@@ -68,7 +68,6 @@ fn wake_in(time: Duration) -> Result<()> {
 fn cancel_builder(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     if u32::from(tag.locktag_type) != sys::LOCKTAG_RELATION
         || Mode::of_lock(mode).is_weak()
-        || !shmem::lock_state().mode().maintains_all_members()
         || backend::is_autovacuum()
         || shmem::chores().rebuilding.load(Ordering::Relaxed) == 0
     {

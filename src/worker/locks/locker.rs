@@ -1,13 +1,13 @@
 //! This process, as the backend of `src/core/session/locker`.
 
 use super::session::{Transaction, takes_part, with};
-use super::{advisory, ask, unasked};
+use super::{advisory, ask};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, elog, group_locks, guc, news, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::worker::errors::{busy, locks_lost, serialization, unavailable};
-use crate::worker::{abort_request, fairness, last_commit, trips};
+use crate::worker::{abort_request, last_commit, trips};
 use pgr_core::codec::Codec;
 use pgr_core::ids::Gid;
 use pgr_core::locks::ahead::{Ahead, Grant};
@@ -15,7 +15,6 @@ use pgr_core::locks::key::Space;
 use pgr_core::locks::lock_state::{BackendLockState, SharedLockState};
 use pgr_core::locks::request::{Answer, Question};
 use pgr_core::locks::table::Table;
-use pgr_core::mode::Release;
 use pgr_core::session::locker::Locker;
 use pgr_core::session::locker::backend::{Awaited, Backend, Failure, Note};
 use pgr_core::session::locker::state::{Refusal, State};
@@ -107,7 +106,7 @@ impl Backend for Process {
 
     fn note(&self, note: Note) {
         match note {
-            Note::Granted => news::note(),
+            Note::Granted | Note::Waits => news::note(),
             Note::NoAdvisoryLocks => advisory::forget(),
             Note::Waived => {
                 with(|s| {
@@ -165,10 +164,6 @@ impl Backend for Process {
         RequiredState::Granting.holds()
     }
 
-    fn all_run(&self, release: Release) -> bool {
-        shmem::group().all_run(release)
-    }
-
     fn has_client(&self) -> bool {
         backend::is_client()
     }
@@ -207,16 +202,6 @@ impl Backend for Process {
 
     fn must_abort(&self) -> bool {
         abort_request::is_deferred()
-    }
-
-    fn must_release(&self) -> bool {
-        unasked::is_due()
-    }
-
-    fn before_wait(&self) -> Result<()> {
-        fairness::give_up_if_due()?;
-        news::note();
-        Ok(())
     }
 
     fn next_number(&self) -> u64 {

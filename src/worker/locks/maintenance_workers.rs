@@ -19,7 +19,6 @@ use pgr_core::locks::job::{Failure, Job, Work};
 use pgr_core::locks::key::Owner;
 use pgr_core::locks::request::Question;
 use pgr_core::locks::survey::Scope;
-use pgr_core::mode::Release;
 use pgr_core::session::locker::Outcome;
 use pgr_core::shmem::answers::Subject;
 use std::collections::BTreeMap;
@@ -28,7 +27,7 @@ use std::hash::{BuildHasher, RandomState};
 /// Has the other members begin a job. The session must hold a strong lock on the table until the
 /// job has ended.
 pub fn delegate(work: Work) -> Result<Job> {
-    if shmem::group().all_run(Release::V0_5) && !matches!(work, Work::Discard { .. }) {
+    if !matches!(work, Work::Discard { .. }) {
         // The session's settings go through the total order, so that they also reach the members
         // that do the work later.
         let relation = work.relation();
@@ -38,7 +37,7 @@ pub fn delegate(work: Work) -> Result<Job> {
             }
             _ => Purpose::Computing(relation),
         };
-        let settings = Settings::of_session(true, purpose)?;
+        let settings = Settings::of_session(purpose)?;
         ask::await_grant(order(0, &Message::Context { relation, settings })?)?;
     }
     let job = Job {
@@ -112,7 +111,7 @@ pub fn send(flags: u16, message: &Message) -> Result<detached::Sent> {
 /// have given up.
 pub fn check_builds() -> Result<()> {
     let built = schema::take_built_ahead();
-    if built.is_empty() || !shmem::lock_state().mode().maintains_all_members() {
+    if built.is_empty() {
         return Ok(());
     }
     barrier::catch_up()?;

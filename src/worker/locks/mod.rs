@@ -19,7 +19,6 @@ mod row_queue;
 pub mod rows;
 pub mod session;
 pub mod turns;
-pub mod unasked;
 
 pub use advisory::end_if_lost;
 

@@ -3,7 +3,7 @@
 
 use super::locker::{self, LOCKER, run};
 use super::session::{Rollback, check_alone, takes_part, with};
-use super::{advisory, prepared, refusals, unasked};
+use super::{advisory, prepared, refusals};
 use crate::capture::prepare;
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
@@ -13,7 +13,7 @@ use crate::pg::{backend, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use crate::process::databases;
 use crate::process::wait::RequiredState;
-use crate::worker::fairness::is_optimistic;
+use crate::worker::optimistic::is_optimistic;
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::locks::request::WaitPolicy;
@@ -29,11 +29,7 @@ pub(super) fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
         mode: Mode::of_lock(mode),
     })?;
     // Only the databases of a group that has several have the same OIDs on all members.
-    let is_shared = || {
-        shmem::lock_state().mode().waits_at_origin()
-            && databases::are_several()
-            && databases::is_replicated(tag.locktag_field3)
-    };
+    let is_shared = || databases::are_several() && databases::is_replicated(tag.locktag_field3);
     (!is_database(lock) || is_shared()).then_some(lock)
 }
 
@@ -60,7 +56,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         return beside_sessions(part, tag, lock, wait_policy);
     }
     let is_advisory = lock.key.space.is_advisory();
-    if !shmem::lock_state().is_on() {
+    if !shmem::lock_state().has_group() {
         if is_advisory {
             check_alone()?;
         }
@@ -128,10 +124,7 @@ fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
 pub fn meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> Result<bool> {
     let streams = |slot: &ProcSlot| slot.streams.load(SeqCst) != 0;
     let is_session = slot().part() == Some(ProcessKind::Session) && !is_maintenance();
-    if !is_session
-        || !shmem::lock_state().mode().waits_at_origin()
-        || !shmem::shared().slots().iter().any(streams)
-    {
+    if !is_session || !shmem::shared().slots().iter().any(streams) {
         return Ok(false);
     }
     let blockers = victim::blockers(tag, mode)?;
@@ -155,15 +148,7 @@ pub(super) fn can_ask() -> bool {
 /// Takes the group's lock for work on this member's own files, such as VACUUM. If the group can't
 /// be asked, the work goes on without that lock.
 fn maintain(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
-    match shmem::lock_state().mode().waits_at_origin() {
-        _ if !can_ask() => Ok(true),
-        true => strong(lock, wait_policy),
-        // Under the old defaults, maintenance raises no remote strong locks, so other members go on
-        // writing. It therefore asks only for its first lock. While it waited for a further one,
-        // its first lock could block the helper that it waits for.
-        false if !is_maintenance() || LOCKER.has_locks() => Ok(true),
-        false => run(LOCKER.acquire_object(lock, wait_policy, false)),
-    }
+    Ok(!can_ask() || strong(lock, wait_policy)?)
 }
 
 /// Does the work of [`before_lock`] for a process that is not a session, such as a parallel worker,
@@ -174,7 +159,7 @@ fn beside_sessions(
     lock: Lock,
     wait_policy: WaitPolicy,
 ) -> Result<bool> {
-    if !shmem::lock_state().mode().waits_at_origin() || !can_ask() || lock.key.space.is_advisory() {
+    if !can_ask() || lock.key.space.is_advisory() {
         return Ok(true);
     }
     let pass = || {
@@ -236,9 +221,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     // `flush` may wait for an answer, and a certified transaction must not read its queue of
     // messages. It tells the group's lock manager of the release when it ends.
     if channel::phase() == Phase::Open {
-        if unasked::is_releasing() {
-            LOCKER.wake_manager();
-        } else if !with(|s| s.unlocks_all || s.transaction.rollback != Rollback::Nothing) {
+        if !with(|s| s.unlocks_all || s.transaction.rollback != Rollback::Nothing) {
             locker::flush();
         }
     } else if slot().backend_state.take_watch() {
@@ -291,7 +274,8 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // runs under a lock of the group.
     let is_own = scope::current() == Scope::Local && !(can_ask() && LOCKER.has_locks())
         || group_locks::is_of_catalog(tag);
-    let Some(lock) = lock_of(tag, mode).filter(|_| shmem::lock_state().is_on() && !is_own) else {
+    let Some(lock) = lock_of(tag, mode).filter(|_| shmem::lock_state().has_group() && !is_own)
+    else {
         return Ok(());
     };
     // The lock manager looks for this member's lockers only after the wait for the others.

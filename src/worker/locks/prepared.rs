@@ -129,7 +129,7 @@ pub fn before_try(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
 
 /// Like [`before_try`], for the transaction that has written a row. Only the heap names it.
 pub fn before_writer(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
-    match two_phase::has_any() && shmem::lock_state().is_on() && takes_part() {
+    match two_phase::has_any() && shmem::lock_state().has_group() && takes_part() {
         true => refusals::confirming(Refusal::Skips, || before_try(tag, mode)),
         false => Ok(()),
     }

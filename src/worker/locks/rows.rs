@@ -11,12 +11,11 @@ use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{backend, shmem, transaction};
-use crate::worker::fairness::is_optimistic;
+use crate::worker::optimistic::is_optimistic;
 use pgr_core::bounds;
 use pgr_core::ids::Gid;
 use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::locks::request::WaitPolicy;
-use pgr_core::session::locker::state::Asker;
 use pgr_core::writeset::key::KEY_WRITES_ONLY;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -40,7 +39,7 @@ pub enum Policy {
 /// Whether the session gets the group's lock of a row before it touches that.
 #[must_use]
 pub fn waits() -> bool {
-    shmem::lock_state().is_on() && takes_part() && !is_optimistic()
+    shmem::lock_state().has_group() && takes_part() && !is_optimistic()
 }
 
 /// The relation, if the session waits for the group before it touches its rows.
@@ -180,12 +179,12 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
 
 /// `is_tentative` says that these are keys of a row that is not inserted yet.
 fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result<()> {
-    if !(shmem::lock_state().is_on() && takes_part()) {
+    if !(shmem::lock_state().has_group() && takes_part()) {
         LOCKER.break_cover();
         return capture();
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
-    if !is_optimistic() && shmem::lock_state().mode().waits_at_origin() {
+    if !is_optimistic() {
         for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
             change_deferrable(value.lock, is_tentative)?;
         }
@@ -299,20 +298,6 @@ fn claim_later(locks: &[Lock]) {
         true => LOCKER.break_cover(),
         false => with(|s| s.transaction.claims.extend(locks)),
     }
-}
-
-/// Takes the locks that the transaction has put off. Returns a relation in which another member has
-/// one of them.
-pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
-    locks.sort_unstable();
-    locks.dedup();
-    run(LOCKER.prefetch_locks(Asker::Commit, locks))?;
-    for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
-        if acquire(same, WaitPolicy::Claim {}, true)?.is_none() {
-            return Ok(Some(same[0].key.space.0));
-        }
-    }
-    Ok(None)
 }
 
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `wait_policy`

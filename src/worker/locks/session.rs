@@ -2,7 +2,7 @@
 
 use super::{catalog_uses, deferrable};
 use crate::pg::guard::Result;
-use crate::pg::{backend, group_locks, shmem, sys};
+use crate::pg::{backend, group_locks, latch, shmem, sys};
 use crate::process::channel::{self, slot};
 use crate::process::{left, membership};
 use crate::worker::errors::unavailable;
@@ -32,9 +32,6 @@ pub(super) struct Session {
     pub(super) locked_rows: StatementCount,
     /// Whether it is releasing all its advisory locks.
     pub(super) unlocks_all: bool,
-    /// The tables that it has locked unasked (`unasked.rs`), and whether it is releasing them.
-    pub(super) unasked: Vec<u32>,
-    pub(super) releases_unasked: bool,
     /// The start of its last wait in PostgreSQL's lock manager, which also serves as the number of
     /// its question, and the time of its next search for a deadlock.
     pub(super) local_wait: Option<(u64, Instant)>,
@@ -107,8 +104,6 @@ thread_local! {
             decisions_at: None,
             locked_rows: StatementCount::ZERO,
             unlocks_all: false,
-            unasked: Vec::new(),
-            releases_unasked: false,
             local_wait: None,
         }))
     };
@@ -149,6 +144,10 @@ pub fn takes_part() -> bool {
 }
 
 fn natural_part() -> Option<ProcessKind> {
+    // Tests of certification need conflicts that locks prevent.
+    if latch::is_attached(c"replication-without-locks") {
+        return None;
+    }
     if group_locks::is_session() {
         return Some(ProcessKind::Session);
     }

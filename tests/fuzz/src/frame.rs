@@ -14,7 +14,8 @@ use pgr_core::gcs::egcs::store;
 use pgr_core::gcs::egcs::wire::{Assembly, Change, Frame, decode_batch, encode_batch};
 use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
 use pgr_core::locks::ahead::{Ahead, Choice, Draw, Grant};
-use pgr_core::locks::directory::Order;
+use pgr_core::locks::directory::{Claim, Order};
+use pgr_core::locks::enclosed::Decision;
 use pgr_core::locks::frame as locks;
 use pgr_core::locks::key::{Held, Lock, Mode, Space};
 use pgr_core::locks::loan::{Loan, Return};
@@ -104,7 +105,11 @@ fn check_entry(entry: Entry) {
 fn check_payload(payload: &Bytes) {
     // A shared buffer gets its counter at the first clone.
     let payload = payload.clone();
-    let _refused_or_not = at_most(0, || message::parse(&payload));
+    let _refused_or_not = at_most(bound(payload.len()), || message::parse(&payload));
+    let sent = Chunks::from(payload.clone());
+    if let Some(revised) = message::decided(&sent, |_, _| Decision::Granted { version: 1 }) {
+        assert!(message::is_delivery_of(&sent, &revised.joined()));
+    }
     std::hint::black_box(message::capabilities(&payload));
     std::hint::black_box(message::role(&payload));
 }
@@ -212,9 +217,11 @@ fn frames() -> Vec<Frame> {
         flushed: Gid(2),
     };
     let (gid, digest) = (Gid(3), 0xfeed);
+    let enclosure = message::enclosure(vec![Lock::new(Space(20, 7), 1, Mode::Write)]);
     let payloads = [
         message::status(report, DigestPoint { gid, digest }),
-        message::release(report, member, 8),
+        message::enclosing(report, Claim::default(), enclosure.into()).joined(),
+        message::level(report, 26),
         message::applied(report, 1, 2),
         message::swap(report, b"content"),
         message::locks(report, Order::Enter {}),

@@ -65,13 +65,13 @@ fn the_sessions_that_it_lists_can_be_ended_before_a_database_is_dropped() {
 }
 
 #[test]
-fn a_group_with_one_database_shows_one_member_until_it_is_told() {
+fn a_session_can_ask_for_the_sessions_of_its_member_alone() {
     let group = group_with("activity-one", one_database(3), "");
     let (_other, mut one) = (session(&group, 2, MINE), group.client(1));
-    assert_eq!(number(&mut one, COUNT), 0);
-    fails(&mut one, "SET replication_activity = everything", "22023");
-    run(&mut one, "SET replication_activity = 'group'");
     assert_eq!(number(&mut one, COUNT), 1);
+    fails(&mut one, "SET replication_activity = everything", "22023");
+    run(&mut one, "SET replication_activity = member");
+    assert_eq!(number(&mut one, COUNT), 0);
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn a_schema_change_cancels_autovacuum_unless_it_prevents_wraparound() {
     };
     runs("public.t");
     group.execute(2, "ALTER TABLE t SET (autovacuum_enabled = off)");
-    group.execute(1, "DO $$BEGIN FOR i IN 1..101000 LOOP SET LOCAL replication_group_xids = off; PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END$$");
+    group.execute(1, &support::burn_xids(101_000));
     runs("wraparound)");
     let mut client = session(&group, 2, "SET lock_timeout = '1500ms'");
     fails(&mut client, "ALTER TABLE t ADD c int4", "55P03");

@@ -166,10 +166,8 @@ fn what_stays_local_is_named() {
 }
 
 #[test]
-fn one_statement_gives_an_old_group_the_defaults_while_it_is_written() {
-    let mut options = one_database(3);
-    options.configuration += "replication_locks = local\n";
-    let group = group_with("equal-update", options, crate::engines::TABLE);
+fn a_group_that_began_with_one_database_replicates_new_ones() {
+    let group = group_with("equal-update", one_database(3), crate::engines::TABLE);
     let update = "ALTER SYSTEM UPDATE REPLICATION";
     fails(
         &mut group.client_with(1, "ROLE", "pg_monitor"),
@@ -177,17 +175,6 @@ fn one_statement_gives_an_old_group_the_defaults_while_it_is_written() {
         "42501",
     );
     fails(&mut group.client(1), &format!("BEGIN; {update}"), "25001");
-    crate::engines::while_writing(&group, || {
-        for server in &group.servers[1..] {
-            let warnings = server.notices_of("postgres", update, update).expect(update);
-            assert!(
-                warnings
-                    .concat()
-                    .contains("\"template1\" is not replicated"),
-                "{warnings:?}"
-            );
-        }
-    });
     group.execute(1, "CREATE DATABASE shop");
     let mut clients = [1, 3].map(|member| connect(&group, member, "shop"));
     run(
@@ -197,4 +184,10 @@ fn one_statement_gives_an_old_group_the_defaults_while_it_is_written() {
     assert_eq!(number(&mut clients[1], "TABLE u"), 7);
     assert_eq!(text(&mut clients[1], "pg_try_advisory_lock(1)"), "false");
     assert_eq!(text(&mut clients[1], REPLICATED), "app shop");
+    let warnings = group.servers[1].notices_of("postgres", update, update);
+    let warnings = warnings.expect(update).concat();
+    assert!(
+        warnings.contains("\"template1\" is not replicated"),
+        "{warnings}"
+    );
 }

@@ -3,7 +3,7 @@
 use super::{code, connect, crash, fails, log_in, number, on_each, run, session, stop_at, whole};
 use local_group::server::wait_for;
 use postgres::Client;
-use support::{TIMEOUT, TestGroup, group_with, one_database};
+use support::{TIMEOUT, TestGroup};
 
 pub(super) const LOGICAL: &str = "wal_level = logical\nwal_writer_delay = 10ms\n";
 const INIT: &str = "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY)";
@@ -423,49 +423,4 @@ fn it_follows_its_database() {
     );
     assert!(!dump.expect("a dump").contains("SECURITY LABEL"));
     group.assert_identical();
-}
-
-#[test]
-fn an_existing_group_keeps_its_slots_apart_until_it_is_told() {
-    let mut options = one_database(2);
-    options.configuration += LOGICAL;
-    let group = group_with("slots-later", options, INIT);
-    let mut one = group.client(1);
-    assert!(text(&mut one, CREATE).starts_with("0/"));
-    run(
-        &mut one,
-        "SELECT pg_create_logical_replication_slot('own', 'test_decoding')",
-    );
-    insert(&group, 2, 1);
-    assert_eq!(
-        ids(
-            &mut one,
-            "get_changes('s', pg_current_wal_insert_lsn(), NULL)"
-        ),
-        "1"
-    );
-    assert_eq!(number(&mut group.client(2), SLOTS), 0);
-    insert(&group, 2, 2);
-
-    run(
-        &mut one,
-        "SET replication_local_databases = postgres, template1",
-    );
-    run(
-        &mut one,
-        &format!("ALTER SYSTEM START REPLICATION IN GROUP {}", group.group),
-    );
-    assert_eq!(ids(&mut one, "peek_changes('s', NULL, NULL)"), "2");
-    assert_eq!(shown(&group, 2, "state"), "waiting");
-    assert_eq!([consume(&group, 1), consume(&group, 2)], ["2", ""]);
-    let position = shown(&group, 1, "current_position");
-    let advance = |slot| format!("SELECT pg_replication_slot_advance('{slot}', '{position}')");
-    fails(&mut one, &advance("own"), "22023");
-
-    // The copies of a server that has left are ordinary slots.
-    let mut two = session(&group, 2, "ALTER DATABASE app STOP REPLICATION");
-    fails(&mut two, &advance("s"), "22023");
-    run(&mut two, DROP);
-    insert(&group, 1, 3);
-    assert_eq!(consume(&group, 1), "3");
 }

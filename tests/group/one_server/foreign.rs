@@ -3,7 +3,7 @@
 use super::{code, fails, number, run, session};
 use local_group::UpOptions;
 use support::stock::{Stock, stock};
-use support::{TIMEOUT, TestGroup, group_with, local_locks, options};
+use support::{TIMEOUT, TestGroup, group_with, optimists, options};
 
 fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {
     let group = group_with(
@@ -53,7 +53,7 @@ fn both_sides_commit_or_neither() {
 #[test]
 fn a_group_id_has_the_outcome_of_both_sides() {
     let (group, _stock) = with_remote("foreign-xids", options(3));
-    let mut client = group.client_with(2, "replication_group_xids", "on");
+    let mut client = group.client(2);
     for (sql, wanted, status) in [
         ("INSERT INTO remote VALUES (1)", "00000", "committed"),
         ("INSERT INTO remote VALUES (1)", "23505", "aborted"),
@@ -74,7 +74,7 @@ fn a_group_id_has_the_outcome_of_both_sides() {
 
 #[test]
 fn a_lost_conflict_leaves_nothing_on_the_foreign_server() {
-    let (group, stock) = with_remote("foreign-conflicts", local_locks(3));
+    let (group, stock) = with_remote("foreign-conflicts", optimists(3));
     let outcomes = super::everywhere(&group, 2, |nth, client| {
         let commit = |_| match code(
             &client.batch_execute("INSERT INTO remote VALUES (NULL); UPDATE t SET v = v + 1"),

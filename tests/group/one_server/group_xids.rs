@@ -152,11 +152,7 @@ fn of_equal_rows_without_a_key_all_members_change_the_same_version() {
     for table in ["plain", "indexed"] {
         let load = format!("INSERT INTO {table} VALUES (1), (2)");
         let newest = format!("(SELECT max(xmin::text::int8) FROM {table} WHERE v < 3)::text::xid");
-        let mut ids_off = group.client_with(1, "replication_group_xids", "off");
-        run(
-            &mut ids_off,
-            &format!("INSERT INTO {table} VALUES (5), (5), (6)"),
-        );
+        group.execute(1, &format!("INSERT INTO {table} VALUES (5), (5), (6)"));
         for member in [1, 2, 1, 2, 1] {
             group.execute(member, &load);
         }
@@ -166,11 +162,6 @@ fn of_equal_rows_without_a_key_all_members_change_the_same_version() {
         ]
         .map(|sql| group.client(2).execute(&sql, &[]).expect(&sql));
         assert_eq!(counts, [4, 3]);
-        // Of two equal rows, the second one has no group id.
-        group.execute(1, &format!("INSERT INTO {table} VALUES (9)"));
-        run(&mut ids_off, &format!("INSERT INTO {table} VALUES (9)"));
-        let without_id = "v = 9 AND xmin::text::int8 < 1 << 30";
-        group.execute(1, &format!("DELETE FROM {table} WHERE {without_id}"));
         let own = "xmin = pg_current_xact_id()::xid";
         group.execute(
             1,
@@ -231,10 +222,6 @@ fn snapshots_and_outcomes_are_the_same_on_all_members() {
         &format!("SELECT pg_xact_status('{xmax}')"),
         "22023",
     );
-
-    let own = "SELECT txid_current() < 1 << 30";
-    let mut elsewhere = group.client_with(1, "replication_group_xids", "off");
-    assert_eq!(text(&mut elsewhere, own), "true");
     group.assert_identical();
 }
 
@@ -398,8 +385,14 @@ fn versions_and_snapshots_outlast_the_wraparound_of_a_member() {
             &format!("INSERT INTO t VALUES ({row})"),
         );
     }
-    let mut own = group.client_with(2, "replication_group_xids", "off");
-    assert_eq!(number(&mut own, "txid_current() >> 32"), 1);
+    let mut own = session(&group, 2, "CHECKPOINT");
+    assert_eq!(
+        number(
+            &mut own,
+            "SELECT split_part(next_xid, ':', 1) FROM pg_control_checkpoint()"
+        ),
+        1
+    );
     assert!(alike(&group, SNAPSHOT).ends_with(&format!(":{id}")));
     assert_eq!(text(&mut old, SNAPSHOT), before);
     alike(&group, VERSIONS);

@@ -2,7 +2,7 @@
 
 use super::{TABLE, Waiting, code, fails, log_in, number, on_each, run, session, text, three};
 use crate::processes::process_of;
-use support::{group_with, one_database, options};
+use support::{group_with, options};
 
 const OWN: &str = "SELECT pg_backend_pid()";
 
@@ -60,40 +60,6 @@ fn a_plain_pid_means_a_process_of_the_own_member_only() {
     assert_eq!(number(&mut admin, &shown), 1);
     assert_eq!(text(&mut group.client(2), &end), "true");
     assert!(["57P01", "lost"].contains(&code(&stranger.batch_execute("SELECT"))));
-}
-
-#[test]
-fn an_earlier_group_has_plain_pids_and_own_xids_until_it_is_updated() {
-    let mut options = one_database(2);
-    options.configuration += "replication_locks = local\n";
-    let group = group_with("pids-earlier", options, "");
-    let mut client = group.client(2);
-    let before = number(&mut client, OWN);
-    assert_eq!(before, i64::from(process_of(before as i32).as_raw()));
-    let mut open = session(&group, 2, "BEGIN READ ONLY; SHOW replication_group_xids");
-    let update = || {
-        let server = group.member(1).expect("member");
-        let arguments = [
-            "-X",
-            "-c",
-            "ALTER SYSTEM UPDATE REPLICATION",
-            &server.url("app"),
-        ];
-        let mut psql = server
-            .account
-            .command(server.bin.join("psql"), &server.data);
-        let output = psql.args(arguments).output().expect("psql");
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stderr)
-            .contains("WARNING:  transaction IDs are now the same")
-    };
-    assert_eq!([update(), update()], [true, false]);
-    assert_eq!(number(&mut client, OWN), 2 << 22 | before);
-    // One transaction never has ids of both kinds.
-    let has_group_ids = "current_setting('replication_group_xids')";
-    assert_eq!(text(&mut open, has_group_ids), "off");
-    run(&mut open, "COMMIT");
-    assert_eq!(text(&mut open, has_group_ids), "on");
 }
 
 /// A release of PostgreSQL that adds such a function needs a call in the patch `pids`.

@@ -122,3 +122,27 @@ fn a_session_that_ends_in_its_transaction_leaves_no_lock_behind() {
     (1..=3).for_each(|member| group.execute(member, uses));
     group.assert_identical();
 }
+
+#[test]
+fn a_member_that_joins_meets_the_locks_that_are_held() {
+    let increment = "UPDATE t SET v = v + 1 WHERE id = 1";
+    let mut group = super::three(
+        "join-locks",
+        &[super::TABLE, "CREATE TABLE other ()"].concat(),
+    );
+    let mut holder = session(
+        &group,
+        2,
+        &format!("SELECT pg_advisory_lock(1); BEGIN; LOCK other IN SHARE MODE; {increment}"),
+    );
+    group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
+    let waiting = [
+        increment,
+        "INSERT INTO other DEFAULT VALUES",
+        "SELECT pg_advisory_xact_lock(1)",
+    ]
+    .map(|sql| Waiting::begin(&group, group.client(4), sql));
+    run(&mut holder, "COMMIT; SELECT pg_advisory_unlock(1)");
+    assert_eq!(waiting.map(|w| w.end().1), ["00000"; 3]);
+    assert_eq!(number(&mut holder, "SELECT sum(v) FROM t"), 2);
+}

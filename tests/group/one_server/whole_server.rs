@@ -10,6 +10,10 @@ const REPLICATED: &str = "SELECT count(*) FROM pg_stat_replication_databases";
 fn a_group_of_one_adds_its_databases_while_they_are_in_use() {
     let mut group = group_with("whole-add", one_database(1), "");
     let mut admin = group.client(1);
+    run(
+        &mut admin,
+        "SET replication_local_databases = busy, own, unfit",
+    );
     for name in ["busy", "own", "unfit"] {
         run(&mut admin, &format!("CREATE DATABASE {name}"));
         run(
@@ -26,6 +30,7 @@ fn a_group_of_one_adds_its_databases_while_they_are_in_use() {
         "CREATE UNLOGGED TABLE u (id int4 REFERENCES t)",
     );
     let start = format!("ALTER SYSTEM START REPLICATION IN GROUP {}", group.group);
+    run(&mut admin, "RESET replication_local_databases");
     fails(&mut admin, &start, "0A000");
     assert_eq!(number(&mut admin, REPLICATED), 1);
     run(&mut admin, "SET replication_local_databases = own, unfit");
@@ -56,12 +61,12 @@ fn a_group_of_one_adds_its_databases_while_they_are_in_use() {
 }
 
 #[test]
-fn an_existing_group_goes_on_as_it_is_until_it_is_told() {
+fn a_group_of_several_takes_no_database_that_exists() {
     let group = group_with("whole-later", one_database(2), "");
     let (mut one, mut two) = (group.client(1), group.client(2));
     let count = "SELECT count(*) FROM pg_database WHERE datname IN ('before', 'after')";
+    run(&mut one, "SET replication_local_databases = before");
     run(&mut one, "CREATE DATABASE before");
-    run(&mut one, "CREATE UNLOGGED TABLE own AS SELECT 1 a");
     let add = format!(
         "ALTER DATABASE before START REPLICATION IN GROUP {}",
         group.group
@@ -77,8 +82,6 @@ fn an_existing_group_goes_on_as_it_is_until_it_is_told() {
         "CREATE TABLE t AS SELECT 1",
     );
     assert_eq!((number(&mut one, count), number(&mut two, count)), (2, 1));
-    run(&mut one, "INSERT INTO own VALUES (2)");
-    assert_eq!(number(&mut two, "SELECT count(*) FROM own WHERE a = 2"), 0);
     assert_eq!(group.assert_identical(), 1);
 }
 

@@ -35,24 +35,16 @@ fn each_member_stores_its_own_xid_for_an_incremental_view() {
         2,
         "CREATE TABLE pg_ivm_immv (id int4 PRIMARY KEY, lastivmupdate xid8); INSERT INTO pg_ivm_immv VALUES (1);",
     );
-    // The code of pg_ivm sees the XIDs of its member.
-    let own = "SET replication_group_xids = off";
-    let skipping = "DO $$ BEGIN FOR i IN 1..1000 LOOP SET LOCAL replication_group_xids = off; PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$";
-    group.execute(1, skipping);
-    for (member, other) in [(1, 2), (2, 1), (1, 2)] {
-        let before = value(
-            &group,
-            other,
-            &format!("{own}; SELECT pg_current_snapshot()"),
-        );
+    group.execute(1, "CREATE EXTENSION pageinspect");
+    group.execute(1, &support::burn_xids(1000));
+    // The code of pg_ivm compares the value with the XIDs of its member.
+    let is_own = "SELECT lastivmupdate::xid = t_xmin FROM pg_ivm_immv i, heap_page_items(get_raw_page('pg_ivm_immv', 0)) WHERE lp = (i.ctid::text::point)[1]";
+    for (n, (member, other)) in [(1, 2), (2, 1), (1, 2)].into_iter().enumerate() {
         group.execute(
             member,
-            &format!("{own}; UPDATE pg_ivm_immv SET lastivmupdate = pg_current_xact_id()"),
+            &format!("UPDATE pg_ivm_immv SET lastivmupdate = '{n}'"),
         );
-        let visible = format!(
-            "{own}; SELECT pg_visible_in_snapshot(lastivmupdate, s) FROM pg_ivm_immv, unnest(ARRAY['{before}', pg_current_snapshot()]) s"
-        );
-        assert_eq!(value(&group, other, &visible), "f t");
+        assert_eq!(value(&group, other, is_own), "t");
     }
     assert_sound(&group);
 }

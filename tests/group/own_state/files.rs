@@ -43,7 +43,7 @@ fn a_moved_file_keeps_its_horizons_and_all_its_entries() {
         group.execute(2, &format!("INSERT INTO t VALUES ({id}, 'early')"));
     }
     // With the group's locks, the insert would wait.
-    group.use_local_locks();
+    group.bypass_locks();
     let mut mover = group.client(1);
     run(
         &mut mover,

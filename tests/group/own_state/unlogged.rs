@@ -134,7 +134,7 @@ fn writers_wait_for_a_change_or_pass_it_as_on_one_server() {
 fn a_row_that_comes_after_the_check_fails_the_change() {
     let group = group("unlogged-race", 2, "CREATE UNLOGGED TABLE t (k int4);");
     // With the group's locks, the insert would wait.
-    group.use_local_locks();
+    group.bypass_locks();
     let (change, mut client) = ("ALTER TABLE t ADD CHECK (k > 0)", group.client(1));
     run(&mut client, &format!("BEGIN; {change}"));
     group.execute(2, "INSERT INTO t VALUES (0)");

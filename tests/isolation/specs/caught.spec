@@ -2,7 +2,7 @@
 # of s3 inside one when s2 takes its row.
 
 # Its subject is the abort of a session that is in the way of another member's commit.
-locks local
+locks bypassed
 
 setup { INSERT INTO item VALUES (1, 0), (2, 0); }
 teardown { DELETE FROM item; }

@@ -2,7 +2,7 @@
 # what is ordered after it, whose COMMIT waits; elsewhere both are there.
 
 # It holds a commit on one member, for which fresh reads would wait.
-locks local
+locks bypassed
 
 levels rc
 placements 111 121 131 313

@@ -2,7 +2,7 @@
 # never overlap; who does not overlap may have to try again.
 
 # With group locks, such writers take turns between members, and none fails.
-locks local
+locks bypassed
 
 teardown { DELETE FROM booking; }
 final { SELECT id FROM booking ORDER BY id; }

@@ -3,7 +3,7 @@
 # member excludes it: neither has seen what the other did.
 
 # With group locks, the table's lock would wait for the statement.
-locks local
+locks bypassed
 
 levels rc rr
 placements 122

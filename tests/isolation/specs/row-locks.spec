@@ -49,7 +49,7 @@ permutation lk w1 u2 c2 c1
 expect rc s1=ok s2=ok waiting=none final="1|9, 2|1"
 expect si s1=ok s2=ok waiting=none final="1|9, 2|1"
 expect serializable defaults s1=ok s2=ok waiting=none final="1|9, 2|1"
-expect serializable local s1=40001 s2=ok waiting=none final="1|9, 2|0"
+expect serializable bypassed s1=40001 s2=ok waiting=none final="1|9, 2|0"
 
 # The writer commits first: apart the holder of the lock has lost.
 permutation lu w1 u2 c2 c1

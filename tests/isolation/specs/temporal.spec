@@ -2,7 +2,7 @@
 # served without one.
 
 # With group locks, the writers of a table with such a key take turns between members, and none fails.
-locks local
+locks bypassed
 
 teardown { DELETE FROM meal; DELETE FROM stay; }
 final { SELECT (SELECT string_agg(guest, ' ' ORDER BY guest) FROM stay), (SELECT count(*) FROM meal); }

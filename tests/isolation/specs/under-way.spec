@@ -3,7 +3,7 @@
 # PostgreSQL says of a row that was changed meanwhile.
 
 # It holds a commit on one member, for which fresh reads would wait.
-locks local
+locks bypassed
 
 placements 111 122 133 211 322
 

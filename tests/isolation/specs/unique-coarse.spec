@@ -2,7 +2,7 @@
 # at once one has to try again, whatever their values are; who met the other's row before needs not.
 
 # With group locks, writers of different members take turns here, even with different values.
-locks local
+locks bypassed
 
 teardown { DELETE FROM coarse; }
 final { SELECT * FROM coarse ORDER BY id; }

@@ -2,7 +2,7 @@
 # is not, and the check sees what other members have.
 
 # With group locks, a value may pass from one open transaction to another, as on one server.
-locks local
+locks bypassed
 
 setup { INSERT INTO place VALUES (1, 1), (2, 2); }
 teardown { DELETE FROM place; }

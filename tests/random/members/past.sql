@@ -36,7 +36,7 @@ DISCARD TEMP ;; \reconnect ;; CREATE TEMP TABLE {+past_t} () ON COMMIT DROP ;; \
     ;; \reconnect ;; CREATE TEMP TABLE {+past_t} () ON COMMIT DROP ;; \reconnect ;; CREATE TEMP TABLE {+past_t} ()
 
 -- Burnt XIDs, and burnt OIDs: each value in a TOAST table takes one.
-2* DO $$ BEGIN FOR i IN 1..{100..3000} LOOP SET LOCAL replication_group_xids = off; PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$
+2* DO $$ BEGIN CREATE TEMP TABLE burnt (); COMMIT; FOR i IN 1..{100..3000} LOOP INSERT INTO burnt DEFAULT VALUES; ROLLBACK; END LOOP; DROP TABLE burnt; END $$
 2* BEGIN ;; CREATE TEMP TABLE {+past_t} (v text STORAGE EXTERNAL) ;; INSERT INTO {+past_t} SELECT repeat('x', 2100) FROM generate_series(1, {10..600}) ;; ROLLBACK
 
 ALTER SYSTEM SET timezone = '{Pacific/Chatham|America/Lima}' ;; SELECT pg_reload_conf()

@@ -21,7 +21,7 @@ impl Member {
             pool: 1,
             joining: false,
             capabilities: Default::default(),
-            features: log.level,
+            level: log.level,
             minor: 0,
             parameters: log.parameters,
         }));

@@ -10,7 +10,7 @@ use pgr_core::gcs::{self, MemberInfo, View};
 use pgr_core::group_state::{GroupState, MemberRole};
 use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
 use pgr_core::locks::directory::Directory;
-use pgr_core::mode::Release;
+use pgr_core::release;
 use pgr_core::replica::late_writers::LateWriters;
 use pgr_core::shmem::stamps::{Head, KeyCell, RelationCell, Stamps};
 use std::collections::{BTreeMap, VecDeque};
@@ -48,7 +48,6 @@ pub struct Setup {
 }
 
 pub struct Member {
-    pub release: Release,
     setup: Setup,
     pub core: Coordinator,
     pub late_writers: LateWriters,
@@ -67,8 +66,6 @@ pub struct Member {
     pub plant: Plant,
     /// Whether the message that it delivers now is a schema change or a decision.
     pub is_special: (bool, bool),
-    /// Whether it has delivered the beginning of the rules of release 0.6.0 in this life.
-    pub has_seen_rules: bool,
     sent: u64,
 }
 
@@ -76,7 +73,7 @@ impl Member {
     /// Begins at the last of the `checkpoints`, with data up to `visible`.
     pub fn start(
         (me, incarnation): (MemberId, Incarnation),
-        (release, setup): (Release, Setup),
+        setup: Setup,
         checkpoints: Vec<Checkpoint>,
         visible: Gid,
         plant: Plant,
@@ -91,15 +88,14 @@ impl Member {
             pool: 1,
             joining: false,
             capabilities: Capabilities {
-                features: release.level(),
+                level: release::CURRENT,
                 changeset_kb: 0,
             },
-            features: 0,
+            level: 0,
             minor: 0,
             parameters: setup.parameters,
         };
         let mut member = Member {
-            release,
             setup,
             core: Coordinator::new(config),
             late_writers: LateWriters::default(),
@@ -113,7 +109,6 @@ impl Member {
             outcomes: BTreeMap::new(),
             plant,
             is_special: (false, false),
-            has_seen_rules: false,
             sent: 0,
         };
         if !member.votes() {
@@ -182,7 +177,7 @@ impl Member {
         if self.is_online() {
             (self.late_writers).settle(self.core.committed(), self.memory.stamps());
             let is_hasty = self.plant == Plant::OldPreparedWritersAreOverlooked;
-            if self.core.has_only_current_writers() || is_hasty && self.has_seen_rules {
+            if self.core.has_only_current_writers() || is_hasty {
                 self.memory.stamps().name_all_after(self.last_gid());
             }
             let answers = self.late_writers.answers().into_iter();

@@ -49,11 +49,11 @@ pub enum Plant {
     AnswersEndAtTheFloor,
     /// Readers begin to stamp at some point of the order, and older snapshots may still be late.
     RuleBeginsWithoutNewRoster,
-    /// A search relies on keys that a member of the previous release does not send.
-    SearchesNarrowBesideOldMembers,
+    /// A search relies on keys that a transaction lacks which an earlier release has prepared.
+    SearchesNarrowBesideOldWriters,
     /// It does so once the last of these has gone, whatever its snapshot is.
     OldSnapshotsNarrow,
-    /// It does so although a transaction of such a member is still prepared.
+    /// It does so as soon as its member is open.
     OldPreparedWritersAreOverlooked,
     /// A search keeps its keys when its table gets others before its changeset comes.
     OpenSearchesAreNotWidened,
@@ -64,11 +64,11 @@ pub enum Plant {
 }
 
 impl Plant {
-    /// Whether it can show only in a group that begins with the previous release.
+    /// Whether it can show only in a group that begins with an earlier release.
     fn needs_upgrade(self) -> bool {
         matches!(
             self,
-            Plant::SearchesNarrowBesideOldMembers
+            Plant::SearchesNarrowBesideOldWriters
                 | Plant::OldSnapshotsNarrow
                 | Plant::OldPreparedWritersAreOverlooked
         )
@@ -76,7 +76,7 @@ impl Plant {
 }
 
 /// Returns what has happened, or the first seed with a cycle. Unless `always_upgrades`, the seed
-/// decides whether the group begins with the previous release.
+/// decides whether the group begins with an earlier release.
 fn run(
     seeds: impl Iterator<Item = u64>,
     plant: Plant,
@@ -144,7 +144,7 @@ fn plants_in_the_rule_on_late_writers_are_caught() {
         (Plant::ReadsEndAtTheFloor, 216),
         (Plant::AnswersEndAtTheFloor, 668),
         (Plant::RuleBeginsWithoutNewRoster, 3023),
-        (Plant::SearchesNarrowBesideOldMembers, 34),
+        (Plant::SearchesNarrowBesideOldWriters, 34),
         (Plant::OldSnapshotsNarrow, 3110),
         (Plant::OldPreparedWritersAreOverlooked, 3110),
         (Plant::OpenSearchesAreNotWidened, 828),

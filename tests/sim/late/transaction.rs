@@ -11,7 +11,6 @@ use pgr_core::codec::Codec;
 use pgr_core::coordinator::{Event, Outcome};
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid, Oid};
 use pgr_core::locks::directory::Claim;
-use pgr_core::mode::Release;
 use pgr_core::shmem::stamps::{ReadCheck, SnapshotBounds};
 use pgr_core::writeset::footprint::Access;
 use pgr_core::writeset::hash::{KeyHash, What};
@@ -23,7 +22,7 @@ use std::collections::VecDeque;
 
 pub const TABLES: [u32; 3] = [FIRST_NORMAL_OID, FIRST_NORMAL_OID + 1, FIRST_NORMAL_OID + 2];
 /// Release 0.5.0 has no keys for the index entries of this table, as for those of GIN.
-const INVERTED: u32 = TABLES[0];
+pub const INVERTED: u32 = TABLES[0];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -64,6 +63,8 @@ pub struct Transaction {
     pub bounds: SnapshotBounds,
     pub stamps: bool,
     pub is_sent: bool,
+    /// Whether release 0.5.0 runs it.
+    pub is_old: bool,
     pub reads: ReadSet,
     pub keys: Vec<Key>,
 }
@@ -139,7 +140,7 @@ impl Transaction {
         let is_named_after = |gid| member.memory.stamps().are_all_named_after(gid);
         let is_named = match member.plant {
             _ if table != INVERTED => true,
-            Plant::SearchesNarrowBesideOldMembers => member.release == Release::V0_6,
+            Plant::SearchesNarrowBesideOldWriters => true,
             Plant::OldSnapshotsNarrow => is_named_after(member.last_gid()),
             _ => is_named_after(self.bounds.low),
         };
@@ -178,7 +179,7 @@ impl Transaction {
         let own = KeyHash::new(relation, What::Row).add(row).finish();
         let own = key(own, LockMode::Update, KEY_CHECK_FROM_LOCK, self.bounds.low);
         self.keys.push(own);
-        if relation != INVERTED || member.release == Release::V0_6 {
+        if relation != INVERTED || !self.is_old {
             (self.keys).push(key(entry(relation, index, row), ENTRY, 0, now));
         }
     }
@@ -188,10 +189,31 @@ impl Transaction {
 pub fn multicast(
     member: &mut Member,
     (worker, xid): (u32, u64),
-    (flags, isolation): (u16, u8),
+    kind: (u16, u8),
     keys: impl Iterator<Item = Key>,
     step: Option<PinStep>,
 ) {
+    let changeset = encode(member, xid, kind, keys, step);
+    let claim = Claim {
+        fencing_token: member.token(),
+        ..Claim::default()
+    };
+    member.step(Event::Multicast {
+        worker,
+        ticket: xid,
+        changeset: changeset.into(),
+        claim: Some(claim),
+        encloses: false,
+    });
+}
+
+pub fn encode(
+    member: &Member,
+    xid: u64,
+    (flags, isolation): (u16, u8),
+    keys: impl Iterator<Item = Key>,
+    step: Option<PinStep>,
+) -> Vec<u8> {
     let mut builder = Builder::new(Vec::new(), Vec::new());
     keys.for_each(|key| builder.key(key).expect("room"));
     if let Some(step) = step {
@@ -209,14 +231,5 @@ pub fn multicast(
         commit_ts: 0,
         database: Oid(5),
     });
-    let claim = Claim {
-        fencing_token: member.token(),
-        ..Claim::default()
-    };
-    member.step(Event::Multicast {
-        worker,
-        ticket: xid,
-        changeset: [&header[..], &keys, &entries].concat().into(),
-        claim: Some(claim),
-    });
+    [&header[..], &keys, &entries].concat()
 }

@@ -3,11 +3,12 @@
 use super::Plant;
 use super::judge::{Committed, is_serializable};
 use super::member::{MEMBERS, Member, Memory, Setup};
-use super::transaction::{self, Kind, Progress, Step, TABLES, Transaction};
+use super::transaction::{self, INVERTED, Kind, Progress, Step, TABLES, Transaction};
 use bytes::Bytes;
 use pgr_core::certifier::parameters::GroupParameters;
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::certifier::replicated::{Birth, Replicated};
+use pgr_core::certifier::reports::Report;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::header::{
     FLAG_DETACHED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_SCHEMA, ISOLATION_SERIALIZABLE,
@@ -18,7 +19,6 @@ use pgr_core::coordinator::message::{self, Message};
 use pgr_core::gcs::{self, Delivery};
 use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
 use pgr_core::locks::directory::Order;
-use pgr_core::mode::{CURRENT_EDITION, Release};
 use pgr_core::shmem::stamps::SnapshotBounds;
 use pgr_core::writeset::key::KEY_RELATION;
 use pgr_core::writeset::read_set::ReadSet;
@@ -81,21 +81,14 @@ impl World {
         };
         let is_sudden = plant == Plant::RuleBeginsWithoutNewRoster;
         let is_upgraded = rng.per_mille(200) && !is_sudden || always_upgrades;
-        let (releases, birth) = match is_upgraded {
-            true => ([Release::V0_6, Release::V0_6, Release::V0_5], Vec::new()),
-            false => (
-                [Release::V0_6; MEMBERS],
-                Birth {
-                    has_locks: true,
-                    ..Birth::default()
-                }
-                .checkpoint(&parameters),
-            ),
+        let birth = match is_upgraded {
+            true => Vec::new(),
+            false => Birth::default().checkpoint(&parameters),
         };
         let start = |at: usize| {
             let id = (MemberId(at as u16 + 1), Incarnation(1));
             let birth = vec![(0, Gid(0), Bytes::from(birth.clone()))];
-            Member::start(id, (releases[at], setup), birth, Gid(0), plant)
+            Member::start(id, setup, birth, Gid(0), plant)
         };
         World {
             members: (0..MEMBERS).map(start).collect(),
@@ -125,6 +118,9 @@ impl World {
 
     /// Returns whether the history is serializable.
     pub fn run(mut self, counts: &mut Counts) -> bool {
+        if self.is_upgraded {
+            self.prepare_in_the_past();
+        }
         for _ in 0..STEPS {
             let client = self.rng.below(self.clients.len() as u64) as usize;
             let at = self.rng.below(MEMBERS as u64) as usize;
@@ -146,9 +142,53 @@ impl World {
         is_serializable(&self.committed)
     }
 
+    /// Begins the log with a transaction that release 0.5.0 has prepared.
+    fn prepare_in_the_past(&mut self) {
+        let (xid, member) = (1, &mut self.members[0]);
+        let read = (self.rng.pick(&TABLES[1..]), Some(self.rng.below(self.rows)));
+        let written = (INVERTED, Some(self.rng.below(self.rows)));
+        let (low, high, settled) = (Gid(0), Gid(0), 0);
+        let mut own = Transaction {
+            xid,
+            kind: Kind::Prepared,
+            steps: [Step::Read(read), Step::Write(written)].into(),
+            truth: Committed {
+                snapshot: high,
+                gid: None,
+                read: Vec::new(),
+                written: Vec::new(),
+            },
+            bounds: SnapshotBounds { low, high, settled },
+            stamps: false,
+            is_sent: false,
+            is_old: true,
+            reads: ReadSet::new(low),
+            keys: Vec::new(),
+        };
+        while !own.steps.is_empty() {
+            own.step(0, member, Gid(0));
+        }
+        let keys = own.keys.iter().copied().chain(own.reads.keys());
+        let kind = (FLAG_PINS, ISOLATION_SERIALIZABLE);
+        let bytes = transaction::encode(member, xid, kind, keys, Some(prepare_step(xid)));
+        let (member, incarnation) = member.core.identity();
+        let id = MessageId {
+            member,
+            incarnation,
+            number: 1,
+        };
+        self.log.push((
+            id,
+            message::changeset(Report::default(), bytes.into()).joined(),
+        ));
+        self.sent.insert(xid, own.truth);
+        self.last_xid = xid;
+        // That life of the member is over.
+        self.restart(0);
+    }
+
     fn fault(&mut self, at: usize) {
         match self.rng.below(10) {
-            _ if self.members[at].release != Release::V0_6 => self.restart(at),
             0..=3 if self.plant == Plant::RestartKeepsTheToken => {
                 let memory = Memory::new();
                 memory.stamps().set_needed(self.members[at].token() != 0);
@@ -159,7 +199,7 @@ impl World {
             0..=3 => self.restart(at),
             4..=5 => self.pauses[at].0 = self.rng.between(10, 200),
             // The member may not learn of that for a while, or take long to ask for a new token.
-            6..=8 => {
+            _ => {
                 let (member, other) = (MemberId(at as u16 + 1), (at + 1) % MEMBERS);
                 let fencing_token = self.members[other].directory.fencing_token(member);
                 self.members[other].step(Event::Locks(Order::Expel {
@@ -167,7 +207,6 @@ impl World {
                     fencing_token,
                 }));
             }
-            _ => self.members[at].step(Event::Locks(Order::Switch { is_on: false })),
         }
     }
 
@@ -190,8 +229,7 @@ impl World {
         }
         let (me, incarnation) = old.core.identity();
         let id = (me, Incarnation(incarnation.0 + 1));
-        let software = (Release::V0_6, self.setup);
-        *old = Member::start(id, software, checkpoints, visible, self.plant);
+        *old = Member::start(id, self.setup, checkpoints, visible, self.plant);
     }
 
     /// Lets a member send, deliver, commit and look after its fencing token and its lease.
@@ -203,7 +241,6 @@ impl World {
         for _ in 0..self.rng.below(4) {
             self.deliver(at);
         }
-        let may_update = self.members.iter().all(|m| m.release == Release::V0_6);
         let member = &mut self.members[at];
         if !member.is_online() && member.seq == self.log.len() as u64 {
             member.gcs(gcs::Event::CaughtUp);
@@ -223,19 +260,17 @@ impl World {
             return;
         }
         member.step(Event::Tick);
-        let order = match &member.directory {
-            directory if !directory.is_on => Order::Switch { is_on: true },
+        member.step(Event::LeadsOwnRelease(false));
+        if member.directory.version == 0 {
+            return;
+        }
+        let order = match (member.core.identity().0, member.lease()) {
             _ if member.token() == 0 => Order::Enter {},
-            directory if may_update && !directory.mode().is_current() => Order::Update {
-                edition: CURRENT_EDITION,
-            },
             _ if !member.votes() || !self.rng.per_mille(300) => return,
-            _ => match (member.core.identity().0, member.lease()) {
-                (_, 0) => Order::Lease {},
-                (member, lease) => {
-                    (self.rng).pick(&[Order::Return { lease }, Order::Revoke { member, lease }])
-                }
-            },
+            (_, 0) => Order::Lease {},
+            (member, lease) => {
+                (self.rng).pick(&[Order::Return { lease }, Order::Revoke { member, lease }])
+            }
         };
         member.step(Event::Locks(order));
     }
@@ -256,7 +291,6 @@ impl World {
                 .is_some_and(|c| c.header().flags & flag != 0)
         };
         member.is_special = (has(FLAG_SCHEMA), has(FLAG_DETACHED));
-        member.has_seen_rules |= matches!(parsed, Message::Rules(_));
         member.seq += 1;
         let (seq, before) = (member.seq, member.last_gid());
         member.gcs(gcs::Event::Deliver(Delivery {
@@ -414,15 +448,7 @@ impl World {
         let may_be_late = if own.stamps { FLAG_MAY_BE_LATE } else { 0 };
         let (flags, step) = match own.kind {
             Kind::Schema => (FLAG_SCHEMA, None),
-            Kind::Prepared => {
-                let step = PinStep::Prepare {
-                    name: own.xid.to_le_bytes().into(),
-                    owner: Vec::new(),
-                    limit: 2,
-                    locks: Vec::new(),
-                };
-                (FLAG_PINS | may_be_late, Some(step))
-            }
+            Kind::Prepared => (FLAG_PINS | may_be_late, Some(prepare_step(own.xid))),
             _ => (may_be_late, None),
         };
         let is_hidden = self.plant == Plant::OpenQuestionsAreNotOvertaken && is_asked;
@@ -436,7 +462,8 @@ impl World {
     fn begin(&mut self, client: usize) {
         let member = &mut self.members[client % MEMBERS];
         // A member without a majority opens for reads, however much of its log it has delivered.
-        let is_open = member.is_online() || member.visible == member.last_gid();
+        let is_open = member.is_online()
+            || member.visible == member.last_gid() && member.directory.version != 0;
         if !is_open || member.visible > member.last_gid() {
             return;
         }
@@ -492,6 +519,7 @@ impl World {
             bounds,
             stamps: (stamps.is_needed() || is_imported_late) && member.seq >= self.unstamped,
             is_sent: false,
+            is_old: false,
             reads: ReadSet::new(low),
             keys: Vec::new(),
         };
@@ -522,9 +550,12 @@ impl World {
             Kind::Writer | Kind::Prepared => (rng.below(3), rng.pick(&[1, 1, 1, 2])),
             _ => (rng.between(2, 3), 0),
         };
-        // Some outlast the restart of the last old member, and what follows it.
-        let is_mixed = self.members.iter().any(|m| m.release != Release::V0_6);
-        let long = if is_mixed { 50 } else { 0 };
+        // Some outlast the last transaction of an earlier release.
+        let long = if self.is_upgraded && self.prepared.contains(&1) {
+            50
+        } else {
+            0
+        };
         let mut steps = VecDeque::from(vec![Step::Pause; rng.pick(&[0, 0, long, 12])]);
         for nth in 0..reads + writes {
             let (table, row) = (rng.pick(&TABLES), rng.below(rows));
@@ -535,5 +566,14 @@ impl World {
             steps.insert(rng.below(steps.len() as u64 + 1) as usize, step);
         }
         steps
+    }
+}
+
+fn prepare_step(xid: u64) -> PinStep {
+    PinStep::Prepare {
+        name: xid.to_le_bytes().into(),
+        owner: Vec::new(),
+        limit: 2,
+        locks: Vec::new(),
     }
 }

@@ -11,7 +11,6 @@ use pgr_core::codec::Codec;
 use pgr_core::ids::Gid;
 use pgr_core::locks::directory::Claim;
 use pgr_core::locks::key::{Lock, Mode};
-use pgr_core::mode::{GroupMode, Release};
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
 use pgr_core::writeset::table_mode::{self, Coarse, ROW_LOCKER, WRITER};
@@ -68,6 +67,10 @@ pub struct Changeset {
     pub values: u64,
     /// The locks that it has from the group.
     pub locks: Vec<(Lock, Gid)>,
+    /// The row locks that it has put off until COMMIT.
+    pub put_off: Vec<Lock>,
+    /// Those of them that travel with it.
+    pub enclosed: Vec<Lock>,
     pub rows: Vec<RowUse>,
     pub grain: Grain,
 }
@@ -82,14 +85,15 @@ impl Changeset {
             changes_schema: false,
             values: 0,
             locks: Vec::new(),
+            put_off: Vec::new(),
+            enclosed: Vec::new(),
             rows: Vec::new(),
             grain: Grain::Exact,
         }
     }
 
-    /// The flags of its header, in a group of this release and mode. A plant gives some changesets
-    /// the rules of release 0.3.0.
-    pub fn flags(&self, release: Release, mode: GroupMode, plant: Plant) -> u16 {
+    /// The flags of its header. A plant gives some changesets the rules of release 0.3.0.
+    pub fn flags(&self, plant: Plant) -> u16 {
         let is_lax = match plant {
             Plant::TrustsPrepared => matches!(self.step, Some(PinStep::Decide { .. })),
             Plant::TrustsExpelled => {
@@ -102,12 +106,8 @@ impl Changeset {
         flag(!is_lax, FLAG_STRICT)
             | flag(self.claim.is_none() || self.is_hold(), FLAG_DETACHED)
             | flag(self.step.is_some(), FLAG_PINS)
-            | flag(self.changes_schema, FLAG_SCHEMA)
-            | flag(
-                self.changes_schema && mode.trusts_locks_of_schema_changes(),
-                FLAG_TABLES_COVERED,
-            )
-            | flag(release >= Release::V0_5, FLAG_RISING_TIME)
+            | flag(self.changes_schema, FLAG_SCHEMA | FLAG_TABLES_COVERED)
+            | FLAG_RISING_TIME
     }
 
     /// A builder with its entries.

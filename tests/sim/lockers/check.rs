@@ -7,6 +7,7 @@ use super::rivals::Rivals;
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
 use pgr_core::locks::directory::{Directory, Order};
+use pgr_core::locks::enclosed::Decision;
 use pgr_core::locks::key::{Lock, Space};
 use pgr_core::sequence::Range;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,10 @@ pub struct Checker {
     pub acknowledged: Gid,
     values: BTreeMap<Space, BTreeSet<i64>>,
     pub rivals: Rivals,
+    /// The leader that has delivered last.
+    pub leader: MemberId,
+    /// For each member, the leader when it has last sent enclosed locks.
+    leaders: BTreeMap<MemberId, MemberId>,
 }
 
 impl Checker {
@@ -90,6 +95,9 @@ impl Checker {
     }
 
     pub fn sent(&mut self, bytes: Vec<u8>, sender: Sender, changeset: Changeset) {
+        if !changeset.enclosed.is_empty() {
+            self.leaders.insert(sender.0, self.leader);
+        }
         self.sent.insert(bytes, (sender, changeset));
     }
 
@@ -143,10 +151,26 @@ impl Checker {
         assert_eq!(wrong, None);
         if !changeset.is_hold() {
             self.passed.insert(sender);
-            self.committed
-                .extend(locks.iter().map(|(lock, _)| (*lock, gid)));
+            let put_off = changeset.put_off.iter().filter(|_| has_locks);
+            let all = locks.iter().map(|(lock, _)| lock).chain(put_off);
+            self.committed.extend(all.map(|lock| (*lock, gid)));
         }
         self.count("commit");
+    }
+
+    /// A changeset that has enclosed locks has its place in the order.
+    pub fn decided(&mut self, origin: MemberId, decision: Decision, has_passed: bool) {
+        let holds = decision.holds_in(&self.directory);
+        self.count(match decision {
+            Decision::Open {} => "enclosed locks left open",
+            Decision::Refused { .. } => "enclosed refusal",
+            Decision::Granted { .. } if has_passed => "enclosed commit",
+            Decision::Granted { .. } if holds => "enclosed conflict",
+            Decision::Granted { .. } => "enclosed locks of a former home",
+        });
+        if self.leaders[&origin] != self.leader {
+            self.count("enclosed locks across a change of the leader");
+        }
     }
 
     /// The group has given up on the foreign commit that has pinned its keys at this GID.
@@ -163,7 +187,6 @@ impl Checker {
             Order::Leave { .. } => "leave",
             Order::Return { .. } => "return",
             Order::Yield { .. } => "yield",
-            Order::Update { .. } => "new defaults",
             _ => "other order",
         });
     }

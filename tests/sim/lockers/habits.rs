@@ -1,7 +1,6 @@
 //! What a seed decides about the sessions that take the group's locks.
 
 use crate::scenario::Plant;
-use pgr_core::mode::{CURRENT_EDITION, EDITION_0_4};
 use support::rng::Rng;
 
 /// Rates are per thousand steps or transactions.
@@ -9,9 +8,6 @@ use support::rng::Rng;
 pub struct Habits {
     /// Whether anything can happen that may cost a member its locks.
     pub has_faults: bool,
-    /// The edition of the defaults with which the group begins. Unless that is the current one,
-    /// its first members begin with the previous release.
-    pub edition: u8,
     /// All transactions lock in one order, so there is no deadlock.
     pub has_order: bool,
     /// All transactions take one advisory lock, and nothing else.
@@ -40,6 +36,8 @@ pub struct Habits {
     pub blurring: u64,
     /// Transactions that use a row without the group's lock.
     pub trespassing: u64,
+    /// Transactions that ask for their row locks only at COMMIT.
+    pub optimism: u64,
     /// Steps of a foreign commit in which its member gives up all locks.
     pub resigning: u64,
 }
@@ -75,7 +73,6 @@ impl Habits {
             | Plant::ReturnWithoutLocks
             | Plant::ReturnWithoutGid
             | Plant::ReturnsUsedValue => Habits {
-                edition: CURRENT_EDITION,
                 borrowing: 1000,
                 guessing: 0,
                 drawing: 250,
@@ -94,10 +91,17 @@ impl Habits {
                 guessing: 1000,
                 ..any
             },
-            Plant::IgnoresOldMembers => Habits {
-                edition: EDITION_0_4,
-                ..any
-            },
+            Plant::IgnoresOldMembers | Plant::GrantsAllEnclosed | Plant::TrustsFormerHome => {
+                Habits {
+                    optimism: 500,
+                    elects: false,
+                    borrowing: 0,
+                    drawing: 0,
+                    fetching: 100,
+                    dawdling: any.dawdling.min(900),
+                    ..any
+                }
+            }
             _ => any,
         }
     }
@@ -105,7 +109,6 @@ impl Habits {
     /// Short transactions that keep no other member waiting.
     pub fn brisk(rng: &mut Rng) -> Habits {
         Habits {
-            edition: CURRENT_EDITION,
             has_order: true,
             elects: false,
             dawdling: 0,
@@ -115,15 +118,14 @@ impl Habits {
             migrating: 0,
             blurring: 0,
             trespassing: 0,
+            optimism: 0,
             ..Habits::random(rng, false)
         }
     }
 
     fn random(rng: &mut Rng, has_faults: bool) -> Habits {
-        let current = CURRENT_EDITION;
         Habits {
             has_faults,
-            edition: rng.pick(&[current, current, current, EDITION_0_4, 0]),
             has_order: rng.per_mille(300),
             elects: rng.per_mille(30),
             dawdling: rng.pick(&[0, 500, 900, 995]),
@@ -138,6 +140,7 @@ impl Habits {
             migrating: rng.pick(&[0, 200]),
             blurring: rng.pick(&[0, 300, 900]),
             trespassing: rng.pick(&[0, 0, 0, 100]),
+            optimism: rng.pick(&[0, 0, 300, 700]),
             resigning: rng.pick(&[0, 30]),
         }
     }

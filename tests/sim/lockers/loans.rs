@@ -2,9 +2,8 @@
 
 use super::check::Checker;
 use crate::scenario::Plant;
-use pgr_core::ids::{Gid, MemberId};
+use pgr_core::ids::Gid;
 use pgr_core::locks::frame::{Frame, Message};
-use pgr_core::mode::Release;
 
 fn name(message: &Message) -> Option<&'static str> {
     Some(match message {
@@ -37,13 +36,4 @@ pub fn sent(frame: &mut Frame, plant: Plant, check: &mut Checker) {
             _ => {}
         }
     }
-}
-
-/// A member of the previous release would drop a frame with one of them.
-pub fn check_readable(by: MemberId, release: Release, bytes: &[u8]) {
-    let has_any = |frame: Frame| frame.messages.iter().any(|(_, m)| name(m).is_some());
-    assert!(
-        release >= Release::V0_5 || !Frame::decode(bytes).is_some_and(has_any),
-        "{by} can't read a message about loans"
-    );
 }

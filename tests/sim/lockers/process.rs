@@ -11,7 +11,6 @@ use pgr_core::locks::lock_state::{BackendLockState, SharedLockState};
 use pgr_core::locks::request::{Answer, Question, WaitPolicy};
 use pgr_core::locks::server::Server;
 use pgr_core::locks::table::Table;
-use pgr_core::mode::Release;
 use pgr_core::session::locker::backend::{Awaited, Backend, Failure, Note};
 use pgr_core::session::locker::state::{Refusal, State};
 use pgr_core::shmem::trips::Purpose;
@@ -52,7 +51,6 @@ pub enum Error {
 #[derive(Clone, Copy)]
 pub struct Surroundings {
     pub is_granting: bool,
-    pub oldest_release: Release,
     pub may_borrow: bool,
     pub is_cancelled: bool,
 }
@@ -103,7 +101,6 @@ impl Process {
             state: RefCell::new(State::NEW),
             surroundings: Cell::new(Surroundings {
                 is_granting: false,
-                oldest_release: Release::CURRENT,
                 may_borrow: false,
                 is_cancelled: false,
             }),
@@ -221,10 +218,6 @@ impl Backend for Process {
         self.surroundings.get().is_granting
     }
 
-    fn all_run(&self, release: Release) -> bool {
-        self.surroundings.get().oldest_release >= release
-    }
-
     fn has_client(&self) -> bool {
         true
     }
@@ -263,14 +256,6 @@ impl Backend for Process {
 
     fn must_abort(&self) -> bool {
         false
-    }
-
-    fn must_release(&self) -> bool {
-        false
-    }
-
-    fn before_wait(&self) -> Result<(), Error> {
-        Ok(())
     }
 
     fn next_number(&self) -> u64 {

@@ -19,7 +19,6 @@ use pgr_core::locks::job::{Job, Work};
 use pgr_core::locks::key::{Lock, Mode, Space, object};
 use pgr_core::locks::request::{Answer, Question, WaitPolicy};
 use pgr_core::locks::server::Server;
-use pgr_core::mode::Release;
 use pgr_core::session::locker::backend::{Backend, Failure};
 use pgr_core::session::locker::state::Refusal;
 use pgr_core::session::locker::{Drawn, Locker, Outcome, search_again};
@@ -41,7 +40,8 @@ pub struct Context<'a> {
     pub habits: &'a Habits,
     pub plant: Plant,
     pub is_granting: bool,
-    pub oldest_release: Release,
+    /// Whether its member knows that no other has the previous release.
+    pub may_enclose: bool,
     pub rng: &'a mut Rng,
     pub check: &'a mut Checker,
     /// What it tells its replica in this step, in order.
@@ -71,6 +71,13 @@ enum State {
     Acknowledging(Gid),
 }
 
+/// Why a changeset did not get the locks that it has enclosed.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Skipped {
+    Refused,
+    LeftOpen,
+}
+
 /// What a call of the production code has returned.
 enum Returned {
     Nothing,
@@ -81,6 +88,8 @@ enum Returned {
     Drawn(Drawn, i64),
     /// The job with this id, which began at this time.
     Collected(Outcome, u64, u64),
+    /// It has the locks that it had put off, but for these, unless one is busy.
+    Claimed(Option<Vec<Lock>>),
     Ended(Gid),
     /// The other members know that the transaction is going to be rolled back.
     Noticed {
@@ -101,8 +110,10 @@ pub struct Session {
     plan: Vec<Lock>,
     /// That of its member when the transaction began; 0 without a transaction.
     pub fencing_token: u64,
-    /// Whether maintenance reached all members when the transaction began.
-    has_jobs: bool,
+    /// If the transaction is optimistic, the row locks that it has taken only on its server.
+    pub put_off: Option<Vec<Lock>>,
+    /// Its changeset, while that encloses locks.
+    enclosing: Option<Changeset>,
     /// A row that it uses without the group's lock.
     trespassed: Option<RowUse>,
     /// The changeset that follows when its keys are pinned.
@@ -115,6 +126,8 @@ pub struct Session {
     known: (Knowledge, Option<Lock>),
     /// The verdict on its changeset: a GID, or none.
     pub verdict: Option<Option<Gid>>,
+    /// Whether that was none because of its enclosed locks.
+    pub skipped: Option<Skipped>,
 }
 
 impl std::fmt::Debug for Session {
@@ -134,18 +147,25 @@ impl Session {
             began: Gid::ZERO,
             plan: Vec::new(),
             fencing_token: 0,
-            has_jobs: false,
+            put_off: None,
+            enclosing: None,
             trespassed: None,
             held: None,
             number: 0,
             next_search: 0,
             known: Default::default(),
             verdict: None,
+            skipped: None,
         }
     }
 
     pub fn is_idle(&self) -> bool {
         self.state == State::Ready && self.fencing_token == 0
+    }
+
+    /// Whether its locks of this kind are only those of its server.
+    pub fn puts_off(&self, lock: Lock) -> bool {
+        self.put_off.is_some() && lock.key.space.is_relation()
     }
 
     /// The lowest GID that certification must keep for it.
@@ -189,7 +209,6 @@ impl Session {
     fn resume(&mut self, c: &mut Context<'_>, is_cancelled: bool) {
         self.locker.0.surroundings.set(Surroundings {
             is_granting: c.is_granting,
-            oldest_release: c.oldest_release,
             may_borrow: c.habits.borrowing > 0,
             is_cancelled,
         });
@@ -300,6 +319,10 @@ impl Session {
                 c.check.count("job failed");
                 self.roll_back(c);
             }
+            Returned::Claimed(Some(enclosed)) if c.is_granting && !self.has_lost_locks(c) => {
+                self.commit_with(c, enclosed);
+            }
+            Returned::Claimed(_) => self.roll_back(c),
             Returned::Ended(gid) => self.ended(gid),
             Returned::Noticed { exits: true } => self.exit(c),
             Returned::Noticed { exits: false } => self.reveal_rollback(c),
@@ -408,7 +431,7 @@ impl Session {
         }
         (self.fencing_token, self.began) = (lock_state.fencing_token(), c.machine.visible());
         self.local(c, |local| local.transaction += 1);
-        self.has_jobs = lock_state.mode().maintains_all_members();
+        self.put_off = c.rng.per_mille(c.habits.optimism).then(Vec::new);
         self.trespassed = RowUse::of((choose(c.rng, false), c.machine.visible()))
             .filter(|_| c.rng.per_mille(c.habits.trespassing));
         let is_bulk = c.rng.per_mille(30) && !c.habits.elects;
@@ -421,6 +444,9 @@ impl Session {
             self.plan.sort_unstable_by(|a, b| b.cmp(a));
             self.plan.dedup_by_key(|lock| lock.key);
             self.plan.truncate(2);
+        }
+        if self.put_off.is_some() {
+            return;
         }
         if c.rng.per_mille(c.habits.guessing) {
             self.ask_ahead(c);
@@ -478,6 +504,14 @@ impl Session {
             self.locker.request_done();
         }
         self.wants(c, Wanted::One(lock));
+        if let Some(put_off) = self
+            .put_off
+            .as_mut()
+            .filter(|_| lock.key.space.is_relation())
+        {
+            put_off.push(lock);
+            return self.state = State::Granted(lock);
+        }
         if lock.mode.is_weak() && c.plant == Plant::NoAnnouncement {
             return self.state = State::Granted(lock);
         }
@@ -532,8 +566,8 @@ impl Session {
             });
             self.state = State::Ready;
             self.watch(c);
-            c.taken = (self.fencing_token != 0).then_some(lock);
-            if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive && self.has_jobs {
+            c.taken = (self.fencing_token != 0 && !self.puts_off(lock)).then_some(lock);
+            if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive {
                 self.delegate(c, lock.key.id as u32);
             }
             return;

@@ -1,6 +1,6 @@
 use super::*;
 use crate::certifier::Config;
-use crate::changeset::header::FLAG_FURTHER;
+use crate::changeset::header::{FLAG_FURTHER, FLAG_STRICT};
 use crate::ids::{GroupId, Oid};
 
 const TABLE: u32 = 16384;

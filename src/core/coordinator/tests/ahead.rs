@@ -14,7 +14,6 @@ use crate::coordinator::{Effect, Event, GcsCommand, Outcome};
 use crate::gcs::Refused;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MemberId, MessageId, Oid};
-use crate::limits::PACE_FIRST_TICKS;
 use crate::row::tuple::TupleBytes;
 use crate::shmem::imsg::message::ToHelper;
 use bytes::Bytes;
@@ -88,6 +87,7 @@ fn send(b: &mut Bench, fragment: Vec<u8>) {
 
 fn commit(b: &mut Bench, changeset: Vec<u8>) {
     b.step(Event::Multicast {
+        encloses: false,
         claim: None,
         worker: OF.worker,
         ticket: OF.ticket,
@@ -138,7 +138,7 @@ fn a_worker_hears_of_each_fragment_and_commits_with_all() {
     for _ in 0..3 {
         b.deliver_own();
     }
-    b.ticks(PACE_FIRST_TICKS + 1);
+    b.ticks(1);
     assert_eq!(b.verdicts(), [(7, 1, KEPT); 3]);
     let open = b.core.stats().open_transactions;
     assert_eq!((open[0].member, open[0].fragments), (ME, 3));
@@ -158,25 +158,6 @@ fn a_worker_hears_of_each_fragment_and_commits_with_all() {
         )]
     );
     assert!(b.core.stats().open_transactions.is_empty());
-}
-
-#[test]
-fn no_checkpoint_while_fragments_wait() {
-    let mut b = Bench::online();
-    let (fragments, _) = large(ME, LIFE, OF, 1);
-    send(&mut b, fragments[0].clone());
-    b.deliver_own();
-    for row in 100..110 {
-        b.deliver_other(0, row);
-    }
-    assert!(b.checkpoints().is_empty());
-    b.step(Event::DropFragments {
-        worker: 7,
-        ticket: 1,
-    });
-    b.deliver_own();
-    b.deliver_other(0, 110);
-    assert_eq!(b.checkpoints().len(), 1);
 }
 
 #[test]

@@ -3,12 +3,14 @@
 
 use crate::certifier::open_transactions::Bounds;
 use crate::certifier::parameters::GroupParameters;
+use crate::certifier::replicated::Birth;
 use crate::certifier::reports::{DigestPoint, Report};
 use crate::coordinator::message;
 use crate::coordinator::{Config, Coordinator, Effect, Event, GcsCommand, Outcome};
 use crate::gcs::{self, Delivery, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
+use crate::release;
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::key::{Key, LockMode};
 use bytes::Bytes;
@@ -62,7 +64,7 @@ pub fn config(recovered: u64) -> Config {
         pool: 2,
         joining: false,
         capabilities: Default::default(),
-        features: 0,
+        level: release::CURRENT,
         minor: 0,
         parameters: PARAMETERS,
     }
@@ -99,9 +101,16 @@ pub fn two_voters(seq: u64) -> View {
 }
 
 impl Bench {
+    /// A member of a group that this release has begun.
     pub fn new(config: Config) -> Bench {
+        let birth = Birth::default().checkpoint(&config.parameters);
+        Bench::born(config, birth)
+    }
+
+    /// A member of a group that has this first checkpoint.
+    pub fn born(config: Config, state: Vec<u8>) -> Bench {
         let position = config.recovered.0;
-        Bench {
+        let mut b = Bench {
             core: Coordinator::new(config),
             effects: Vec::new(),
             sent: VecDeque::new(),
@@ -111,7 +120,11 @@ impl Bench {
             position,
             number: 0,
             foreign: 0,
-        }
+        };
+        let (seq, gid, state) = (0, Gid::ZERO, state.into());
+        b.gcs(gcs::Event::Restore { seq, gid, state });
+        b.effects.clear();
+        b
     }
 
     /// Returns a bench in a group of two members that is online. Both ordinary helpers and helper 0
@@ -178,6 +191,7 @@ impl Bench {
     pub fn write_flagged(&mut self, worker: u32, ticket: u64, row: u64, flags: u16) {
         let changeset = writes(ME, LIFE, self.position, row, flags).into();
         self.step(Event::Multicast {
+            encloses: false,
             claim: None,
             worker,
             ticket,

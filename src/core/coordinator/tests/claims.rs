@@ -1,11 +1,10 @@
-//! Certification in a group that locks across members.
+//! What claims and enclosed locks mean for certification.
 
 use super::bench::*;
 use crate::certifier::Verdict;
 use crate::certifier::pins::{PREFIX, PinStep};
 use crate::certifier::replicated::Replicated;
 use crate::certifier::reports::Report;
-use crate::certifier::stamp::Stamp;
 use crate::changeset::decode::Changeset;
 use crate::changeset::encode::Builder;
 use crate::changeset::header::{
@@ -19,11 +18,12 @@ use crate::coordinator::testing::changeset;
 use crate::coordinator::{Event, Outcome};
 use crate::ids::{FIRST_NORMAL_OID, Gid, Incarnation, MemberId, MessageId};
 use crate::locks::directory::{Claim, Order};
+use crate::locks::enclosed::Decision;
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ, KEY_RELATION};
 use bytes::Bytes;
 
-const FENCING_TOKENS: [u64; 2] = [2, 3];
+const FENCING_TOKENS: [u64; 2] = [3, 4];
 
 fn from_other(b: &mut Bench, payload: Bytes) {
     let (incarnation, number) = (Incarnation(1), b.seq + 1);
@@ -40,10 +40,8 @@ fn from_other(b: &mut Bench, payload: Bytes) {
 /// Both members have a fencing token.
 fn locking() -> Bench {
     let mut b = Bench::online();
-    for order in [Order::Switch { is_on: true }, Order::Enter {}] {
-        b.step(Event::Locks(order));
-        b.deliver_own();
-    }
+    b.step(Event::Locks(Order::Enter {}));
+    b.deliver_own();
     from_other(&mut b, message::locks(Report::default(), Order::Enter {}));
     b
 }
@@ -73,6 +71,7 @@ fn key(flags: u8) -> Key {
 fn verdict(b: &mut Bench, claim: Claim, flags: u8) -> Outcome {
     let changeset = changeset(GROUP, ME, LIFE, Gid(b.position), 0, &[key(flags)]).into();
     b.step(Event::Multicast {
+        encloses: false,
         worker: 7,
         ticket: 1,
         changeset,
@@ -104,20 +103,21 @@ fn a_changeset_behind_the_end_of_its_fencing_token_fails() {
 }
 
 #[test]
-fn a_stamped_changeset_passes_only_with_a_stamp_of_the_present_directory() {
+fn enclosed_locks_count_only_if_they_were_granted_in_the_present_directory() {
     let version = FENCING_TOKENS[0].max(FENCING_TOKENS[1]);
     let earlier = version - 1;
-    for (stamp, passes) in [
-        (Stamp::Granted { version }, true),
-        (Stamp::Granted { version: earlier }, false),
-        (Stamp::Refused { relation: 9 }, false),
-        (Stamp::Missing {}, false),
+    for (decision, passes) in [
+        (Decision::Granted { version }, true),
+        (Decision::Granted { version: earlier }, false),
+        (Decision::Refused { relation: 9 }, false),
+        (Decision::Open {}, false),
     ] {
         let mut b = locking();
         let theirs = changeset(GROUP, OTHER, Incarnation(1), Gid::ZERO, 0, &[key(0)]);
-        let payload =
-            message::with_stamp(claim(FENCING_TOKENS[1], true), stamp, Vec::new(), &theirs);
-        from_other(&mut b, payload);
+        let content = [message::enclosure(Vec::new()), theirs].concat().into();
+        let sent = message::enclosing(Report::default(), claim(FENCING_TOKENS[1], true), content);
+        let payload = message::decided(&sent, |_, _| decision).expect("a decision");
+        from_other(&mut b, payload.joined());
         // A changeset with the same key passes only if theirs has not.
         let mine = verdict(&mut b, claim(FENCING_TOKENS[0], false), 0);
         assert_eq!(
@@ -126,7 +126,7 @@ fn a_stamped_changeset_passes_only_with_a_stamp_of_the_present_directory() {
                 time: 0
             },
             !passes,
-            "{stamp:?}"
+            "{decision:?}"
         );
     }
 }

@@ -6,7 +6,8 @@ use crate::certifier::reports::Report;
 use crate::coordinator::message;
 use crate::coordinator::{Event, Outcome};
 use crate::ids::{Incarnation, MemberId, MessageId};
-use crate::limits::{PACE_FIRST_TICKS, PACE_TICKS};
+use crate::limits::PACE_TICKS;
+use crate::locks::directory::Order;
 
 /// Delivers the other member's report that it has applied this many fragments.
 fn applied(b: &mut Bench, number: u64, first: u64, fragments: u32) {
@@ -67,15 +68,31 @@ fn a_worker_hears_of_fragments_as_the_slowest_has_applied_them() {
 }
 
 #[test]
-fn who_says_nothing_is_not_waited_for() {
-    let mut b = Bench::online();
+fn who_says_nothing_for_long_or_has_no_locks_is_not_waited_for() {
     let (fragments, _) = large(ME, LIFE, OF, 2);
+    let mut b = Bench::online();
+    send(&mut b, fragments[0].clone());
+    b.ticks(1);
+    assert_eq!(heard(&mut b), 1);
+
+    let mut b = Bench::online();
+    let (member, incarnation, number) = (OTHER, Incarnation(1), 100);
+    let enter = message::locks(Report::default(), Order::Enter {});
+    b.deliver(
+        MessageId {
+            member,
+            incarnation,
+            number,
+        },
+        enter,
+    );
     send(&mut b, fragments[0].clone());
     let first = b.seq;
-    b.ticks(PACE_FIRST_TICKS);
+    b.ticks(PACE_TICKS);
     assert_eq!(heard(&mut b), 0);
     b.ticks(1);
     assert_eq!(heard(&mut b), 1);
+    b.sent.clear();
     applied(&mut b, 1, first, 1);
     send(&mut b, fragments[1].clone());
     b.ticks(PACE_TICKS);
@@ -94,6 +111,7 @@ fn a_transaction_that_is_over_waits_for_nobody() {
     send(&mut b, fragments[1].clone());
     assert_eq!(heard(&mut b), 1);
     b.step(Event::Multicast {
+        encloses: false,
         claim: None,
         worker: OF.worker,
         ticket: OF.ticket,

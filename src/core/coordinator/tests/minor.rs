@@ -9,20 +9,15 @@ use crate::coordinator::{Config, Effect, Event, Outcome};
 use crate::gcs;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MessageId};
-use crate::mode::Release;
 use bytes::Bytes;
 
-fn member(release: Release, minor: u8) -> Config {
-    Config {
-        features: release.level(),
-        minor,
-        ..config(0)
-    }
+fn member(minor: u8) -> Config {
+    Config { minor, ..config(0) }
 }
 
 /// A member that has said all that it has to say.
-fn announced(release: Release, minor: u8) -> Bench {
-    let mut b = Bench::online_with(member(release, minor));
+fn announced(minor: u8) -> Bench {
+    let mut b = Bench::online_with(member(minor));
     for _ in 0..5 {
         b.ticks(1);
         while !b.sent.is_empty() {
@@ -65,14 +60,8 @@ fn restore(b: &mut Bench, seq: u64, state: Vec<u8>) {
 }
 
 #[test]
-fn nothing_is_announced_beside_an_earlier_release() {
-    let minor = |release| announced(release, 7).core.replicated.members()[&ME].minor;
-    assert_eq!([Release::V0_6, Release::V0_7].map(minor), [0, 7]);
-}
-
-#[test]
 fn versions_begin_with_the_last_announcement_and_never_end() {
-    let mut b = announced(Release::V0_7, 7);
+    let mut b = announced(7);
     assert!(!has_versions(&b), "the other member is silent");
     other_has(&mut b, 6);
     assert!(!has_versions(&b));
@@ -84,7 +73,7 @@ fn versions_begin_with_the_last_announcement_and_never_end() {
 
 #[test]
 fn an_older_member_goes_on_and_keeps_them_from_beginning() {
-    let mut b = announced(Release::V0_7, 6);
+    let mut b = announced(6);
     other_has(&mut b, 7);
     assert!(!has_versions(&b));
     assert_eq!(b.core.state(), GroupState::Online);
@@ -92,7 +81,7 @@ fn an_older_member_goes_on_and_keeps_them_from_beginning() {
 
 #[test]
 fn they_begin_when_the_last_older_member_is_removed() {
-    let mut b = announced(Release::V0_7, 7);
+    let mut b = announced(7);
     other_has(&mut b, 6);
     let mut view = two_voters(b.seq);
     view.members.retain(|member| member.id == ME);
@@ -102,7 +91,7 @@ fn they_begin_when_the_last_older_member_is_removed() {
 
 #[test]
 fn a_member_that_has_gone_back_stops_where_they_begin() {
-    let mut b = Bench::online_with(member(Release::V0_7, 6));
+    let mut b = Bench::online_with(member(6));
     let earlier = MessageId {
         member: ME,
         incarnation: Incarnation(LIFE.0 - 1),
@@ -119,10 +108,9 @@ fn a_member_that_has_gone_back_stops_where_they_begin() {
 fn the_first_checkpoint_of_a_group_refuses_an_older_server() {
     let birth = Birth {
         column_versions: Some(Counter(800)),
-        ..Birth::default()
     };
     for (minor, has_failed) in [(6, true), (7, false)] {
-        let mut b = Bench::new(member(Release::V0_7, minor));
+        let mut b = Bench::new(member(minor));
         restore(&mut b, 0, birth.checkpoint(&PARAMETERS));
         assert_eq!(b.core.state() == GroupState::Failed, has_failed);
         assert!(has_failed || has_versions(&b));
@@ -131,7 +119,7 @@ fn the_first_checkpoint_of_a_group_refuses_an_older_server() {
 
 #[test]
 fn versions_rise_over_members_and_checkpoints() {
-    let mut b = announced(Release::V0_7, 7);
+    let mut b = announced(7);
     other_has(&mut b, 7);
     ask(&mut b, 1, 1000);
     from_other(&mut b, message::column_versions(Report::default(), 0));
@@ -148,7 +136,7 @@ fn versions_rise_over_members_and_checkpoints() {
 
 #[test]
 fn a_request_that_cannot_be_sent_is_refused_with_the_loss_of_the_majority() {
-    let mut b = announced(Release::V0_7, 7);
+    let mut b = announced(7);
     other_has(&mut b, 7);
     b.refuse = Some(gcs::Refused::NotPrimary);
     b.gcs(gcs::Event::Primary(false));

@@ -7,14 +7,6 @@ use crate::coordinator::{Config, Effect, Event, Failure, GcsCommand, Outcome};
 use crate::gcs;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MessageId};
-use crate::mode::Release;
-
-fn upgraded(recovered: u64) -> Config {
-    Config {
-        features: Release::V0_3.level(),
-        ..config(recovered)
-    }
-}
 
 fn fail(b: &mut Bench, helper: u32, gid: u64) {
     b.step(Event::HelperFailed {
@@ -57,7 +49,7 @@ fn other_has(b: &mut Bench, gid: u64) {
 
 /// Starts a new incarnation with data up to `recovered`, from the state of `old`.
 fn restart(old: &Bench, recovered: u64) -> Bench {
-    let mut b = Bench::new(upgraded(recovered));
+    let mut b = Bench::new(config(recovered));
     b.seq = old.seq;
     b.gcs(gcs::Event::Restore {
         seq: old.seq,
@@ -72,7 +64,7 @@ fn restart(old: &Bench, recovered: u64) -> Bench {
 
 #[test]
 fn a_passive_member_certifies_applies_nothing_and_holds_no_keys_back() {
-    let mut b = failed_member(upgraded(0));
+    let mut b = failed_member(config(0));
     assert!(b.failure().ends_with("damaged") && !b.core.has_ended());
     b.deliver_other(1, 101);
     b.write(7, 1, 102);
@@ -90,15 +82,8 @@ fn a_passive_member_certifies_applies_nothing_and_holds_no_keys_back() {
 }
 
 #[test]
-fn members_of_an_earlier_release_get_no_role() {
-    let mut b = failed_member(config(0));
-    assert_eq!(status(&mut b).0, Role::Applies);
-    assert!(!b.core.stats().passive.unwrap().takes_turns);
-}
-
-#[test]
 fn lower_gids_are_committed_first_and_a_copy_must_have_all_own_ones() {
-    let mut b = Bench::online_with(upgraded(0));
+    let mut b = Bench::online_with(config(0));
     b.deliver_other(0, 100);
     b.deliver_other(0, 101);
     b.write(7, 1, 102);
@@ -140,7 +125,7 @@ fn a_writer_does_not_wait_for_a_passive_member() {
 
 #[test]
 fn a_former_passive_member_opens_when_it_shows_what_nobody_waited_for() {
-    let mut old = failed_member(upgraded(0));
+    let mut old = failed_member(config(0));
     status(&mut old);
     let mut b = restart(&old, 1);
     b.deliver_other(1, 101);
@@ -152,7 +137,7 @@ fn a_former_passive_member_opens_when_it_shows_what_nobody_waited_for() {
 
 #[test]
 fn a_passive_member_cuts_its_log_except_during_its_turn_and_votes_without_it() {
-    let mut b = failed_member(upgraded(0));
+    let mut b = failed_member(config(0));
     other_has(&mut b, 1);
     status(&mut b);
     assert_eq!(b.core.stable.0, Gid(1));
@@ -171,7 +156,7 @@ fn a_passive_member_cuts_its_log_except_during_its_turn_and_votes_without_it() {
 
 #[test]
 fn a_passive_member_leaves_with_or_without_a_majority() {
-    let mut b = failed_member(upgraded(0));
+    let mut b = failed_member(config(0));
     b.step(Event::StopGroup);
     let removes = |e: &Effect| matches!(e, Effect::Gcs(GcsCommand::Remove(ME)));
     assert!(b.effects.iter().any(removes) && !b.core.has_ended());

@@ -71,8 +71,8 @@ fn checkpoints_lie_at_the_ends_of_entries_and_restart_from_them_is_exact() {
     let at: Vec<u64> = checkpoints.iter().map(|c| c.0).collect();
     assert_eq!(
         at,
-        [4, 8, 13],
-        "the third when messages have as many bytes as the second"
+        [4, 10, 18],
+        "each when messages have as many bytes as the last"
     );
 
     let (seq, gid, state) = checkpoints[1].clone();

@@ -193,35 +193,6 @@ fn a_transaction_that_was_given_up_is_begun_anew_when_it_is_twice_as_long() {
 }
 
 #[test]
-fn the_origin_waits_for_what_was_begun_anew_only_when_it_is_near() {
-    let mut b = Bench::online();
-    let near = STREAM_KEPT_MAX as u32;
-    let (fragments, _) = begun(&mut b, 2 * near);
-    let first = b.seq;
-    let mut rest = (101..).zip(fragments);
-    let mut deliver = |b: &mut Bench, n: u32| {
-        for (number, fragment) in rest.by_ref().take(n as usize) {
-            deliver_fragment(b, number, fragment);
-        }
-        told(b)
-    };
-    // Returns the number of reports while the helper asks for these fragments.
-    let said = |b: &mut Bench, nths: std::ops::RangeInclusive<u32>| {
-        let before = b.sent.len();
-        nths.for_each(|nth| wants(b, 2, first, nth));
-        told(b);
-        b.sent.len() - before
-    };
-    deliver(&mut b, near - 1);
-    assert_eq!(said(&mut b, 0..=0), 1, "the first time it does");
-    b.step(Event::StreamEnded { helper: 2, first });
-    assert_eq!(deliver(&mut b, near), [(2, first, "begin")]);
-    assert_eq!(said(&mut b, 0..=near - 1), 0);
-    assert_eq!(said(&mut b, near..=near), 1);
-    assert_eq!(said(&mut b, near + 1..=near + 1), 1);
-}
-
-#[test]
 fn who_gives_up_when_its_turn_comes_is_given_the_changeset_all_the_same() {
     let mut b = Bench::online();
     let (fragments, changeset) = begun(&mut b, 2);
@@ -281,28 +252,6 @@ fn what_does_not_commit_is_stopped() {
         b.step(Event::StreamEnded { helper: 2, first });
         assert_eq!(b.state(), GroupState::Online);
     }
-}
-
-#[test]
-fn half_of_the_helpers_are_left_for_other_work() {
-    let mut b = Bench::online();
-    begun(&mut b, 1);
-    let first = b.seq;
-    assert_eq!(told(&mut b), [(2, first, "begin")]);
-    let mut other = OF;
-    other.worker += 1;
-    let (fragments, _) = large(OTHER, LIFE_OF_OTHER, other, 2);
-    deliver_fragment(&mut b, 101, fragments[0].clone());
-    assert!(told(&mut b).is_empty());
-    // The helper's process ends. No helper begins this transaction again so soon, but one can begin
-    // the other transaction.
-    b.step(Event::HelperGone { helper: 2 });
-    b.step(Event::HelperReady { helper: 2 });
-    deliver_fragment(&mut b, 102, fragments[1].clone());
-    assert_eq!(told(&mut b), [(2, first + 1, "begin")]);
-    wants(&mut b, 2, first + 1, 0);
-    assert_eq!(told(&mut b), [] as [(u32, u64, &str); 0]);
-    assert_eq!(reads(&mut b), [first + 1]);
 }
 
 /// A fragment of a schema change.

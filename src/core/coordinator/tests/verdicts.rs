@@ -23,6 +23,8 @@ fn a_delivered_write_passes_and_leaves_no_trace_once_committed() {
     assert_eq!(b.verdicts(), [(7, 1, PASS_1)]);
     assert!(b.applies().is_empty(), "its worker commits it");
     b.committed(1);
+    b.effects
+        .retain(|effect| !matches!(effect, crate::coordinator::Effect::Passed { .. }));
     b.step(Event::Abandon {
         worker: 7,
         ticket: 1,
@@ -109,6 +111,7 @@ fn what_is_not_a_changeset_of_this_member_takes_no_gid() {
     let earlier_life = writes(ME, Incarnation(2), 0, 100, 0);
     for (ticket, changeset) in (1..).zip([Vec::new(), foreign, earlier_life]) {
         b.step(Event::Multicast {
+            encloses: false,
             claim: None,
             worker: 7,
             ticket,

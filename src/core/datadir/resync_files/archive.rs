@@ -32,7 +32,7 @@ const TABLESPACE: u8 = 4;
 const ERROR: u8 = 5;
 const END: u8 = 6;
 /// The size of a tablespace, a space, and its name; without a name, that of the data directory.
-/// These records come first. Releases before 0.6.0 neither send nor take them.
+/// These records come first.
 const SIZE: u8 = 7;
 
 const CONTENT_BYTES_MAX: usize = 256 << 10;

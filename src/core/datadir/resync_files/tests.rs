@@ -52,7 +52,7 @@ impl Servers {
                 name: "g".into(),
                 database: Oid(16384),
                 gid: Gid(gid),
-                features: 0,
+                level: 0,
                 has_column_versions: false,
             };
             state.write(&servers.0.join(dir)).unwrap();

@@ -13,22 +13,17 @@
 //!
 //! A copy that knows no secret has an [invitation]. It names the end of that in
 //! place of an incarnation, and both ends use its key in place of the secret.
-//!
-//! Release 0.1.0 does not encrypt. Its frames have a longer header: length, counter, MAC. Their key
-//! belongs to the connection and the direction, and depends on both nonces. If a counter is not the
-//! next one, the connection ends. So frames can't be replayed, reordered or left out.
 
 use super::invitation;
 use super::secret::{AuthError, Secret};
+use super::tls::Binding;
 use crate::ids::{GroupId, Incarnation, MemberId};
 use crate::limits::FRAME_BYTES_MAX;
 
 /// Size of a nonce, which comes from the system's randomness for each connection.
 pub const NONCE_BYTES: usize = 32;
-/// Size of the header of a signed frame.
-pub const FRAME_HEADER_BYTES: usize = LENGTH_BYTES + 8 + MAC_BYTES;
-/// Size of the header of a frame on an encrypted connection.
-const LENGTH_BYTES: usize = 4;
+/// Size of the header of a frame, which is the length of its payload.
+pub const HEADER_BYTES: usize = 4;
 const MAC_BYTES: usize = 32;
 const HELLO_BYTES: usize = 8 + 8 + 2 + 2 + 4 + 8 + NONCE_BYTES;
 const MAGIC: u64 = 0x3148_5455_4150_4745;
@@ -49,6 +44,8 @@ pub struct Local {
     pub fingerprint: String,
     /// The group's secret. While the group changes it, others are accepted, too.
     pub secrets: Vec<Secret>,
+    /// Whether the other end may be of the [previous release](crate::release::PREVIOUS).
+    pub takes_previous: bool,
 }
 
 /// An authenticated connection.
@@ -58,52 +55,20 @@ pub struct Session {
     /// The incarnation of that member. For a server that asks to join: 0, or when its invitation
     /// ends.
     pub incarnation: Incarnation,
-    /// Signs frames to the other end, and checks those from it. `None` if the connection is
-    /// encrypted.
-    signed: Option<(Sealer, Opener)>,
 }
 
-impl Session {
-    /// Size of the header before each frame's payload.
-    #[must_use]
-    pub fn header_bytes(&self) -> usize {
-        match self.signed {
-            Some(_) => FRAME_HEADER_BYTES,
-            None => LENGTH_BYTES,
-        }
-    }
+/// The header of a frame with a payload of this size.
+#[must_use]
+pub fn header(len: usize) -> [u8; HEADER_BYTES] {
+    assert!(len <= FRAME_BYTES_MAX, "frames are bounded");
+    (len as u32).to_le_bytes()
+}
 
-    /// Appends the header of the next frame. The chunks of the payload follow it unchanged.
-    pub fn seal(&mut self, payload: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
-        let len: usize = payload.iter().map(|chunk| chunk.as_ref().len()).sum();
-        assert!(len <= FRAME_BYTES_MAX, "frames are bounded");
-        match &mut self.signed {
-            Some((sealer, _)) => out.extend_from_slice(&sealer.seal(len as u32, payload)),
-            None => out.extend_from_slice(&(len as u32).to_le_bytes()),
-        }
-    }
-
-    /// Size of the payload after a header. It is checked before memory is allocated for the
-    /// payload.
-    pub fn length(&self, header: &[u8]) -> Result<usize, AuthError> {
-        if let Some((_, opener)) = &self.signed {
-            return opener.length(header.first_chunk().ok_or(AuthError::Protocol)?);
-        }
-        let len = header.first_chunk().ok_or(AuthError::Protocol)?;
-        let len = u32::from_le_bytes(*len) as usize;
-        if len > FRAME_BYTES_MAX {
-            return Err(AuthError::TooLong);
-        }
-        Ok(len)
-    }
-
-    /// Checks a whole frame.
-    pub fn open(&mut self, header: &[u8], payload: &[u8]) -> Result<(), AuthError> {
-        let Some((_, opener)) = &mut self.signed else {
-            return Ok(());
-        };
-        opener.open(header.first_chunk().ok_or(AuthError::Protocol)?, payload)
-    }
+/// Reverses [`header`]. The size is checked before memory is allocated for the payload.
+pub fn length(header: [u8; HEADER_BYTES]) -> Result<usize, AuthError> {
+    Some(u32::from_le_bytes(header) as usize)
+        .filter(|len| *len <= FRAME_BYTES_MAX)
+        .ok_or(AuthError::TooLong)
 }
 
 /// Result of a handshake message.
@@ -134,7 +99,7 @@ pub struct Handshake {
     wanted: MemberId,
     nonce: [u8; NONCE_BYTES],
     /// What only the two ends of an encrypted connection know.
-    binding: Option<[u8; 32]>,
+    binding: Option<Binding>,
     /// Number of the secret for the proofs. The acceptor uses its first one.
     secret: usize,
     /// Both hellos. The dialer's is first.
@@ -184,7 +149,7 @@ impl Handshake {
 
     /// Binds the handshake to the encrypted connection on which it takes place. Must come before
     /// the first message from the other end.
-    pub fn bind(&mut self, binding: [u8; 32]) {
+    pub fn bind(&mut self, binding: Binding) {
         self.binding = Some(binding);
     }
 
@@ -245,14 +210,14 @@ impl Handshake {
                 self.find_secret(proof)?;
                 Ok(Progress {
                     reply: self.proof("dialer").as_bytes().to_vec(),
-                    session: Some(self.session("dialer", "acceptor")),
+                    session: Some(self.session()),
                 })
             }
             Awaits::Proof | Awaits::Nothing => {
                 self.verify("dialer", proof)?;
                 Ok(Progress {
                     reply: Vec::new(),
-                    session: Some(self.session("acceptor", "dialer")),
+                    session: Some(self.session()),
                 })
             }
         }
@@ -288,6 +253,9 @@ impl Handshake {
         if !addressed || hello.from == me {
             return Err(AuthError::Member);
         }
+        if self.binding.is_some_and(|b| b.is_previous) && !self.local.takes_previous {
+            return Err(AuthError::Release);
+        }
         if hello.is_invited() && hello.incarnation.0 < now() {
             return Err(AuthError::Ended);
         }
@@ -309,7 +277,7 @@ impl Handshake {
         h.update(purpose.as_bytes());
         h.update(&self.transcript);
         if let Some(binding) = &self.binding {
-            h.update(binding);
+            h.update(&binding.key);
         }
         h.finalize()
     }
@@ -343,25 +311,9 @@ impl Handshake {
         }
     }
 
-    fn session(&self, me: &str, other: &str) -> Session {
-        let key = |side: &str| *self.mac(&format!("postgres-r frames v1 {side}")).as_bytes();
-        let signed = || {
-            let (sealer, opener) = (key(me), key(other));
-            let sealer = Sealer {
-                key: sealer,
-                counter: 0,
-            };
-            let opener = Opener {
-                key: opener,
-                counter: 0,
-            };
-            (sealer, opener)
-        };
-        Session {
-            peer: self.peer.0,
-            incarnation: self.peer.1,
-            signed: self.binding.is_none().then(signed),
-        }
+    fn session(&self) -> Session {
+        let (peer, incarnation) = self.peer;
+        Session { peer, incarnation }
     }
 }
 
@@ -389,78 +341,6 @@ impl Hello {
     }
 }
 
-/// The bytes before a signed frame's payload.
-type FrameHeader = [u8; FRAME_HEADER_BYTES];
-
-/// Signs outgoing frames.
-struct Sealer {
-    key: [u8; 32],
-    counter: u64,
-}
-
-impl Sealer {
-    /// The header of the next frame. The payload follows it unchanged.
-    fn seal(&mut self, len: u32, payload: &[impl AsRef<[u8]>]) -> FrameHeader {
-        let mut header = [0; FRAME_HEADER_BYTES];
-        header[..4].copy_from_slice(&len.to_le_bytes());
-        header[4..12].copy_from_slice(&self.counter.to_le_bytes());
-        let mac = frame_mac(&self.key, &header, payload);
-        header[12..].copy_from_slice(mac.as_bytes());
-        self.counter += 1;
-        header
-    }
-}
-
-/// Checks incoming frames. After an error, the caller must close the connection.
-struct Opener {
-    key: [u8; 32],
-    counter: u64,
-}
-
-impl Opener {
-    /// Size of the payload after a header. It is checked before memory is allocated for the
-    /// payload.
-    fn length(&self, header: &FrameHeader) -> Result<usize, AuthError> {
-        let (len, counter) = frame_fields(header);
-        if counter != self.counter {
-            return Err(AuthError::Sequence);
-        }
-        if len > FRAME_BYTES_MAX {
-            return Err(AuthError::TooLong);
-        }
-        Ok(len)
-    }
-
-    /// Checks a whole frame.
-    fn open(&mut self, header: &FrameHeader, payload: &[u8]) -> Result<(), AuthError> {
-        if self.length(header)? != payload.len() {
-            return Err(AuthError::Mac);
-        }
-        let mut mac = [0; MAC_BYTES];
-        mac.copy_from_slice(&header[12..]);
-        if frame_mac(&self.key, header, &[payload]) != blake3::Hash::from_bytes(mac) {
-            return Err(AuthError::Mac);
-        }
-        self.counter += 1;
-        Ok(())
-    }
-}
-
-fn frame_fields(header: &FrameHeader) -> (usize, u64) {
-    let len = u32::from_le_bytes(header[..4].try_into().expect("four bytes"));
-    let counter = u64::from_le_bytes(header[4..12].try_into().expect("eight bytes"));
-    (len as usize, counter)
-}
-
-fn frame_mac(key: &[u8; 32], header: &FrameHeader, payload: &[impl AsRef<[u8]>]) -> blake3::Hash {
-    let mut h = blake3::Hasher::new_keyed(key);
-    h.update(&header[..12]);
-    for chunk in payload {
-        h.update(chunk.as_ref());
-    }
-    h.finalize()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -475,6 +355,7 @@ mod tests {
             kind: kind("a build"),
             fingerprint: String::new(),
             secrets: vec![[3; SECRET_BYTES]],
+            takes_previous: false,
         }
     }
 
@@ -490,46 +371,68 @@ mod tests {
         Ok((session.unwrap(), other.unwrap()))
     }
 
-    fn seal(session: &mut Session, payload: &[u8]) -> Vec<u8> {
-        let mut header = Vec::new();
-        let (first, second) = payload.split_at(payload.len() / 2);
-        session.seal(&[first, second], &mut header);
-        assert_eq!(header.len(), session.header_bytes());
-        header
+    /// The dialler's result, if both ends are told this by their connections.
+    fn bound(ends: [Local; 2], bindings: [Binding; 2]) -> Result<Progress, AuthError> {
+        let [dialer, acceptor] = ends;
+        let (mut d, hello) = Handshake::dial(dialer, MemberId(2), [1; NONCE_BYTES]);
+        let mut a = Handshake::accept(acceptor, [2; NONCE_BYTES]);
+        d.bind(bindings[0]);
+        a.bind(bindings[1]);
+        let reply = a.take(&hello, || 0)?.reply;
+        d.take(&reply, || 0)
     }
 
     #[test]
     fn a_handshake_belongs_to_its_encrypted_connection() {
-        let bound = |dialer, acceptor| {
-            let (mut d, hello) = Handshake::dial(local(1, 1), MemberId(2), [1; NONCE_BYTES]);
-            let mut a = Handshake::accept(local(2, 1), [2; NONCE_BYTES]);
-            d.bind([dialer; 32]);
-            a.bind([acceptor; 32]);
-            let reply = a.take(&hello, || 0)?.reply;
-            d.take(&reply, || 0)
+        let with = |keys: [u8; 2]| {
+            let bindings = keys.map(|key| Binding {
+                key: [key; 32],
+                is_previous: false,
+            });
+            bound([local(1, 1), local(2, 1)], bindings).err()
         };
         // Somebody in between has two connections.
-        assert_eq!(bound(1, 2).err(), Some(AuthError::Secret));
-        let mut session = bound(1, 1).unwrap().session.unwrap();
-        let header = seal(&mut session, b"frame");
-        assert_eq!(session.length(&header), Ok(5));
-        let long = session.length(&u32::MAX.to_le_bytes());
-        assert_eq!(long, Err(AuthError::TooLong));
+        assert_eq!(
+            [with([1, 2]), with([1, 1])],
+            [Some(AuthError::Secret), None]
+        );
+    }
+
+    #[test]
+    fn each_end_refuses_the_previous_release_once_the_group_has_left_it() {
+        let with = |takes: [bool; 2]| {
+            let ends = [1, 2].map(|n| Local {
+                takes_previous: takes[n - 1],
+                ..local(n as u16, 1)
+            });
+            bound(
+                ends,
+                [Binding {
+                    key: [1; 32],
+                    is_previous: true,
+                }; 2],
+            )
+            .err()
+        };
+        assert_eq!(with([true, true]), None);
+        assert_eq!(
+            [with([true, false]), with([false, true])],
+            [Some(AuthError::Release); 2]
+        );
+    }
+
+    #[test]
+    fn a_frame_has_a_bounded_length() {
+        assert_eq!(length(header(5)), Ok(5));
+        assert_eq!(length(u32::MAX.to_le_bytes()), Err(AuthError::TooLong));
     }
 
     #[test]
     fn members_and_joiners_connect() {
         for (from, life, wanted) in [(1, 4, 2), (1, 4, 0), (0, 0, 0), (0, 0, 2)] {
-            let (mut d, mut a) = shake(local(from, life), wanted, local(2, 7)).unwrap();
+            let (d, a) = shake(local(from, life), wanted, local(2, 7)).unwrap();
             assert_eq!((a.peer, a.incarnation), (MemberId(from), Incarnation(life)));
             assert_eq!((d.peer, d.incarnation), (MemberId(2), Incarnation(7)));
-            for payload in [&b"one"[..], b"", b"three"] {
-                let header = seal(&mut d, payload);
-                assert_eq!(a.length(&header), Ok(payload.len()));
-                a.open(&header, payload).unwrap();
-                let header = seal(&mut a, payload);
-                d.open(&header, payload).unwrap();
-            }
         }
     }
 
@@ -618,25 +521,5 @@ mod tests {
         later.take(&hello, || 0).unwrap();
         let replayed = later.take(&proof, || 0);
         assert_eq!(replayed.err(), Some(AuthError::Secret));
-    }
-
-    #[test]
-    fn frames_changed_repeated_left_out_or_reflected_are_refused() {
-        let (mut d, mut a) = shake(local(1, 1), 2, local(2, 1)).unwrap();
-        let first = seal(&mut d, b"first");
-        let second = seal(&mut d, b"second");
-        assert_eq!(a.open(&second, b"second"), Err(AuthError::Sequence));
-        assert_eq!(a.open(&first, b"firsT"), Err(AuthError::Mac));
-        for bit in 0..FRAME_HEADER_BYTES * 8 {
-            let mut changed = first.clone();
-            changed[bit / 8] ^= 1 << (bit % 8);
-            assert!(a.open(&changed, b"first").is_err(), "bit {bit}");
-        }
-        assert_eq!(d.open(&first, b"first"), Err(AuthError::Mac));
-        a.open(&first, b"first").unwrap();
-        assert_eq!(a.open(&first, b"first"), Err(AuthError::Sequence));
-        let mut long = second.clone();
-        long[..4].copy_from_slice(&u32::MAX.to_le_bytes());
-        assert_eq!(a.length(&long), Err(AuthError::TooLong));
     }
 }

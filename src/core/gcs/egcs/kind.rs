@@ -35,7 +35,7 @@ pub fn may_join(own: &str, other: &str, used: ByLibrary<bool>) -> bool {
     rest == other_rest && agrees(0) && agrees(1)
 }
 
-/// The hash of a whole fingerprint. Earlier releases send it in the handshake, and accept no other.
+/// The hash of a fingerprint, or of a part of one.
 #[must_use]
 pub fn kind(fingerprint: &str) -> u64 {
     let hash = blake3::hash(fingerprint.as_bytes());
@@ -55,8 +55,7 @@ pub fn versions(fingerprint: &str) -> ByLibrary<u16> {
     })
 }
 
-/// What a member sends in the handshake if all have this release: hashes of the rest, and of the
-/// versions that it needs.
+/// What a member sends in the handshake: hashes of the rest, and of the versions that it needs.
 #[must_use]
 pub fn needs(fingerprint: &str, used: ByLibrary<bool>) -> u64 {
     let versions = versions(fingerprint);

@@ -77,7 +77,7 @@ pub struct Checkpoint {
     pub seen: Vec<Seen>,
     /// The coordinator's state.
     pub state: Bytes,
-    /// The oldest entry that the state refers to. Releases before 0.6.0 can't read one that does.
+    /// The oldest entry that the state refers to.
     pub refers_to: Option<u64>,
 }
 

@@ -133,12 +133,11 @@ pub struct JoinRequest {
     pub address: String,
     /// Versions and architecture, which must be equal on all members.
     pub fingerprint: String,
-    /// The member that this server was at another address. Earlier releases refuse a request that
-    /// has one.
+    /// The member that this server was at another address.
     pub replaces: Option<MemberId>,
 }
 
-/// Part of a refusal's text that says that another copy can join. Release 0.1.0 has the same words.
+/// Part of a refusal's text that says that another copy can join.
 pub const TOO_OLD: &str = "the group log does not reach back to it; take a new copy";
 
 /// Answer to a [`JoinRequest`].

@@ -608,6 +608,10 @@ impl Gcs for Node {
         self.is_leader() && self.is_primary()
     }
 
+    fn revise(&mut self, revise: impl FnMut(MessageId, &Chunks) -> Option<Chunks>) {
+        self.proposals.revise(revise);
+    }
+
     fn require_collations(&mut self, used: ByLibrary<bool>) {
         self.collations = used;
     }

@@ -104,6 +104,8 @@ impl Outbox {
 pub struct Proposals {
     queue: VecDeque<(MessageId, Chunks)>,
     bytes: usize,
+    /// So many at the end of the queue have not been revised.
+    unrevised: usize,
     /// Messages that were proposed and are not delivered.
     under_way: usize,
     /// Last message accepted from each member.
@@ -154,7 +156,19 @@ impl Proposals {
         self.last.insert(id.member, (id.incarnation, id.number));
         self.bytes += payload.len();
         self.queue.push_back((id, payload));
+        self.unrevised += 1;
         Offered::Taken
+    }
+
+    /// See [`crate::gcs::Gcs::revise`].
+    pub fn revise(&mut self, mut revise: impl FnMut(MessageId, &Chunks) -> Option<Chunks>) {
+        let first = (self.queue.len()).saturating_sub(std::mem::take(&mut self.unrevised));
+        for (id, payload) in self.queue.range_mut(first..) {
+            if let Some(revised) = revise(*id, payload) {
+                self.bytes = self.bytes + revised.len() - payload.len();
+                *payload = revised;
+            }
+        }
     }
 
     /// Records a delivered message, which an earlier leader may have proposed.

@@ -10,9 +10,6 @@
 //!   those that the leader has for this entry. It leaves the changes themselves to the leader.
 //! - It never goes beyond what the leader has told it. So the leader knows a bound for all that any
 //!   member has delivered, which read barriers need.
-//!
-//! Members of earlier releases take the leader's commit index for that bound. So the leader tells
-//! nothing while one of them is connected.
 
 use super::node::{CatchUp, Node};
 use super::wire::{self, Frame};

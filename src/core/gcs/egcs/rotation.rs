@@ -61,7 +61,7 @@ impl Fingerprints {
 /// What a member knows of the others.
 #[derive(Clone, Debug)]
 pub struct Others {
-    /// Of each connected one. Earlier releases tell nothing.
+    /// Of each connected one. `None` until it has told.
     pub connected: Vec<Option<Fingerprints>>,
     /// The size of the group; 0 if it is not known yet.
     pub members: usize,

@@ -38,15 +38,12 @@ pub enum AuthError {
     /// The other end's invitation has ended.
     #[error("its invitation has ended")]
     Ended,
-    /// The other end does not encrypt, but all members can do so.
-    #[error("the other end does not encrypt: it is of an earlier release")]
-    Plain,
+    /// The other end runs a release that is kept out of the group, or keeps this one out.
+    #[error("the other end runs a release that can't be in one group with this server")]
+    Release,
     /// A frame exceeds the size limit.
     #[error("a frame is too long")]
     TooLong,
-    /// A frame was repeated, left out or reordered.
-    #[error("a frame was repeated, left out or moved")]
-    Sequence,
     /// A frame was modified.
     #[error("a frame was changed on its way")]
     Mac,

@@ -6,6 +6,7 @@
 //! secret.
 
 use super::secret::{AuthError, Secret};
+use crate::release::PROTOCOL;
 use bytes::{Bytes, BytesMut};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair,
@@ -34,8 +35,6 @@ const NAME: &str = "member.postgres-r.internal";
 const ED25519_PKCS8: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
-/// First byte of a connection that begins with TLS. Release 0.1.0 begins with another one.
-pub const FIRST_BYTE: u8 = 0x16;
 
 /// Files with certificates.
 #[derive(Clone, Debug)]
@@ -190,6 +189,8 @@ impl Credentials {
             .with_custom_certificate_verifier(Arc::new(AnyName(acceptors)))
             .with_client_auth_cert(chain, key)?;
         client.enable_sni = false;
+        client.alpn_protocols = vec![PROTOCOL.to_vec()];
+        server.alpn_protocols = vec![PROTOCOL.to_vec()];
         Ok(Credentials {
             client: Arc::new(client),
             server: Arc::new(server),
@@ -281,6 +282,16 @@ impl ServerCertVerifier for AnyName {
     }
 }
 
+/// What an encrypted connection tells of its ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Binding {
+    /// A value that only these two know.
+    pub key: [u8; 32],
+    /// Whether the other end has named no protocol, like the
+    /// [previous release](crate::release::PREVIOUS) and all before it.
+    pub is_previous: bool,
+}
+
 /// One end of an encrypted connection. It does no I/O.
 pub struct Channel(Connection);
 
@@ -316,11 +327,14 @@ impl Channel {
         !self.0.is_handshaking()
     }
 
-    /// A value that only the two ends of this connection know. `None` until it is up.
+    /// `None` until the connection is up.
     #[must_use]
-    pub fn binding(&self) -> Option<[u8; 32]> {
+    pub fn binding(&self) -> Option<Binding> {
         let label = b"EXPORTER-postgres-r";
-        self.0.export_keying_material([0; 32], label, None).ok()
+        Some(Binding {
+            key: self.0.export_keying_material([0; 32], label, None).ok()?,
+            is_previous: self.0.alpn_protocol().is_none(),
+        })
     }
 
     /// Processes received bytes, and appends their content to `content`. Then, and after an error,
@@ -386,6 +400,9 @@ fn reason(error: &Error) -> AuthError {
             | Alert::DecryptError
             | Alert::CertificateRequired,
         ) => AuthError::Refused,
+        Error::NoApplicationProtocol | Error::AlertReceived(Alert::NoApplicationProtocol) => {
+            AuthError::Release
+        }
         Error::DecryptError => AuthError::Mac,
         _ => AuthError::Protocol,
     }

@@ -62,7 +62,7 @@ pub enum Frame {
     Gone,
     /// Sent to the leader: the sender is reached at this address from now on.
     Move(String),
-    /// Comes before [`Frame::Gone`]: a member has this address. Releases before 0.6.0 drop it.
+    /// Comes before [`Frame::Gone`]: a member has this address.
     Occupied(String),
     /// The sender wants no vote.
     Abstain,
@@ -376,7 +376,7 @@ pub enum Change {
     /// every member that has such an entry knows that. So the other members no longer need this one
     /// after its removal.
     Demote(MemberId),
-    /// Reach a member at this address from now on. Release 0.1.0 does not know this change.
+    /// Reach a member at this address from now on.
     Move(MemberId, String),
 }
 

@@ -59,8 +59,8 @@ fn median(times: impl Iterator<Item = Duration>) -> Option<Duration> {
 pub(super) struct Measured {
     pub votes: bool,
     pub flush: Option<Duration>,
-    /// To the members that it hears. `None` if its release tells none.
-    pub round_trips: Option<BTreeMap<MemberId, Duration>>,
+    /// To the members that it hears.
+    pub round_trips: BTreeMap<MemberId, Duration>,
 }
 
 /// The members that are present, as far apart as they are.
@@ -76,10 +76,8 @@ pub(super) struct Distances {
 impl Distances {
     /// `majority` is that of all voters, whether they are present or not.
     pub fn new(members: &BTreeMap<MemberId, Measured>, majority: usize) -> Distances {
-        let told = |from: &Measured, to| from.round_trips.as_ref()?.get(to).copied();
-        let all = members
-            .values()
-            .flat_map(|m| m.round_trips.iter().flatten());
+        let told = |from: &Measured, to| from.round_trips.get(to).copied();
+        let all = members.values().flat_map(|m| &m.round_trips);
         let all = Vec::from_iter(all.map(|(_, time)| *time));
         let typical = median(all.iter().copied()).unwrap_or_default();
         let mut round_trips = BTreeMap::new();
@@ -88,8 +86,7 @@ impl Distances {
                 let time = match (told(one, b), told(other, a)) {
                     (Some(there), Some(back)) => (there + back) / 2,
                     (Some(time), None) | (None, Some(time)) => time,
-                    _ if one.round_trips.is_some() || other.round_trips.is_some() => NO_LINK,
-                    _ => all.iter().copied().max().unwrap_or_default(),
+                    (None, None) => NO_LINK,
                 };
                 let is_typical = time.abs_diff(typical) <= NOISE.max(time.min(typical) / 2);
                 round_trips.insert((*a, *b), if is_typical { typical } else { time });
@@ -157,7 +154,7 @@ pub(super) mod tests {
             let measured = Measured {
                 votes: true,
                 flush: Some(flushes[usize::from(id - 1)]),
-                round_trips: Some(others.map(link).collect()),
+                round_trips: others.map(link).collect(),
             };
             (MemberId(id), measured)
         };
@@ -186,17 +183,17 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_link_that_nobody_tells_of_is_cut_unless_both_ends_are_old() {
-        let member = |round_trips: Option<&[u16]>| Measured {
-            round_trips: round_trips.map(|to| to.iter().map(|id| (MemberId(*id), ms(2))).collect()),
+    fn a_link_that_nobody_tells_of_is_cut() {
+        let member = |to: &[u16]| Measured {
+            round_trips: to.iter().map(|id| (MemberId(*id), ms(2))).collect(),
             ..Measured::default()
         };
         let between = |second| {
-            let members = [member(Some(&[2, 3])), member(second), member(None)];
+            let members = [member(&[2, 3]), member(second), member(&[1])];
             let members = (1..).map(MemberId).zip(members).collect();
             Distances::new(&members, 2).round_trip(MemberId(2), MemberId(3))
         };
-        assert_eq!([between(Some(&[1])), between(None)], [NO_LINK, ms(2)]);
+        assert_eq!([between(&[1]), between(&[1, 3])], [NO_LINK, ms(2)]);
     }
 
     #[test]

@@ -69,21 +69,20 @@ pub struct Vitals {
     pub flush: Option<Duration>,
     /// Its [versions](crate::gcs::egcs::kind::versions) of the collation libraries.
     pub collations: ByLibrary<u16>,
-    /// Its `max_prepared_transactions`. Earlier releases and witnesses tell none.
+    /// Its `max_prepared_transactions`. Witnesses tell none.
     pub max_prepared: Option<u32>,
     /// What its clock shows, as a `TimestampTz`. It is read after the time of the tick.
     pub clock: Option<i64>,
-    /// The number of messages that it has delivered. Releases before 0.6.0 tell none, nor anything
-    /// that follows.
-    pub delivered: Option<u64>,
+    /// The number of messages that it has delivered.
+    pub delivered: u64,
     /// The GID after which a copy that it has given needs the log.
     pub copy: Option<Gid>,
     /// Whether it wants a read lease.
     pub lease: LeaseWish,
     /// The secrets that it uses and accepts.
     pub secrets: Option<Fingerprints>,
-    /// Whether it is a witness whose disk is full of commits that only one server has. Releases
-    /// before 0.7.0 don't tell that.
+    /// Whether it is a witness whose disk is full of commits that only one server has. The
+    /// [previous release](crate::release::PREVIOUS) does not tell that.
     pub is_log_full: bool,
 }
 
@@ -102,7 +101,6 @@ impl Vitals {
     pub(super) fn position(&self) -> Position {
         Position {
             delivered: self.delivered,
-            ordered: self.ordered,
             committed: self.committed,
         }
     }
@@ -143,22 +141,14 @@ impl Frame {
         out.put_u16_le(self.requested_leader.map_or(0, |member| member.0));
         out.put_u64_le(micros(Some(self.sent)));
         out.put_u64_le(micros(self.echo));
-        let has_clock = v.clock.is_some() || v.delivered.is_some();
-        if v.max_prepared.is_some() || has_clock {
-            out.put_u32_le(v.max_prepared.unwrap_or(u32::MAX));
-        }
-        if has_clock {
-            out.put_i64_le(v.clock.unwrap_or(i64::MIN));
-            self.other_clocks.put(&mut out);
-        }
-        if let Some(delivered) = v.delivered {
-            ((delivered, v.copy), v.lease).put(&mut out);
-            self.links.put(&mut out);
-            let words = v.secrets.into_iter().flat_map(Fingerprints::words);
-            words.for_each(|word| word.put(&mut out));
-            if v.is_log_full && v.secrets.is_some() {
-                out.put_u8(1);
-            }
+        out.put_u32_le(v.max_prepared.unwrap_or(u32::MAX));
+        out.put_i64_le(v.clock.unwrap_or(i64::MIN));
+        self.other_clocks.put(&mut out);
+        ((v.delivered, v.copy), v.lease).put(&mut out);
+        self.links.put(&mut out);
+        if let Some(secrets) = v.secrets {
+            secrets.words().iter().for_each(|word| word.put(&mut out));
+            v.is_log_full.put(&mut out);
         }
         out.into()
     }
@@ -186,15 +176,17 @@ impl Frame {
             other_clocks: Vec::new(),
             links: BTreeMap::new(),
         };
-        frame.vitals.max_prepared = bytes.try_get_u32_le().ok().filter(|max| *max != u32::MAX);
-        frame.vitals.clock = bytes.try_get_i64_le().ok().filter(|time| *time != i64::MIN);
+        let v = &mut frame.vitals;
+        v.max_prepared = Some(bytes.try_get_u32_le().ok()?).filter(|max| *max != u32::MAX);
+        v.clock = Some(bytes.try_get_i64_le().ok()?).filter(|time| *time != i64::MIN);
         let rest = &mut &bytes[..];
-        frame.other_clocks = Codec::get(rest).unwrap_or_default();
-        if let Some((((delivered, copy), lease), links)) = Codec::get(rest) {
-            let v = &mut frame.vitals;
-            (v.delivered, v.copy, v.lease, frame.links) = (Some(delivered), copy, lease, links);
-            v.secrets = Codec::get(rest).map(|((a, b), c)| Fingerprints::of_words([a, b, c]));
-            v.is_log_full = v.secrets.is_some() && rest.first() == Some(&1);
+        frame.other_clocks = Codec::get(rest)?;
+        ((v.delivered, v.copy), v.lease) = Codec::get(rest)?;
+        frame.links = Codec::get(rest)?;
+        if !rest.is_empty() {
+            let ((a, b), c) = Codec::get(rest)?;
+            v.secrets = Some(Fingerprints::of_words([a, b, c]));
+            v.is_log_full = rest.first() == Some(&1);
         }
         Some(frame)
     }

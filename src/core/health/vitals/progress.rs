@@ -6,9 +6,8 @@ use crate::ids::Gid;
 /// How far a member is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Position {
-    /// The number of delivered messages. Earlier releases tell none.
-    pub delivered: Option<u64>,
-    pub ordered: Gid,
+    /// The number of delivered messages.
+    pub delivered: u64,
     /// A member that catches up may pause its deliveries while it applies.
     pub committed: Gid,
 }
@@ -23,10 +22,7 @@ pub(super) struct Progress {
 impl Progress {
     /// Records what the member has said. `own` is where this one is.
     pub fn heard(&mut self, position: Position, own: Position, now: Time) {
-        let is_behind = match position.delivered.zip(own.delivered) {
-            Some((theirs, own)) => theirs < own,
-            None => position.ordered < own.ordered,
-        };
+        let is_behind = position.delivered < own.delivered;
         let stands = std::mem::replace(&mut self.position, position) == position;
         self.behind_since = (self.behind_since.or(Some(now))).filter(|_| is_behind && stands);
     }

@@ -114,15 +114,14 @@ impl Monitor {
         let own = Measured {
             votes: voters.contains(&self.me),
             flush: self.own_flush.get(),
-            round_trips: Some(round_trips(&self.links(now))),
+            round_trips: round_trips(&self.links(now)),
         };
         let others = self.heard.keys().filter_map(|id| {
             let heard = self.recent(*id, now)?;
             let measured = Measured {
                 votes: voters.contains(id),
                 flush: heard.history.flush.get(),
-                round_trips: (heard.frame.vitals.delivered)
-                    .map(|_| round_trips(&heard.frame.links)),
+                round_trips: round_trips(&heard.frame.links),
             };
             Some((*id, measured))
         });

@@ -164,7 +164,7 @@ fn the_lead_goes_to_the_writers_unless_a_priority_or_a_choice_keeps_it() {
 fn a_member_that_is_heard_and_delivers_nothing_is_adrift() {
     type DeliveredAt = fn(u64) -> u64;
     let at = |delivered| Vitals {
-        delivered: Some(delivered),
+        delivered,
         ..online(0)
     };
     // It stands behind, it is behind and moves, and it has all there is.
@@ -200,7 +200,7 @@ fn commits_slow_down_neither_for_distance_nor_for_a_late_member() {
             let theirs = Vitals {
                 committed,
                 lease,
-                delivered: Some(1),
+                delivered: 1,
                 ..online(0)
             };
             let mut said = Frame::decode(frame(theirs, None)).expect("a frame");
@@ -219,7 +219,7 @@ fn commits_slow_down_neither_for_distance_nor_for_a_late_member() {
 #[test]
 fn a_frame_keeps_what_this_release_has_added() {
     let vitals = Vitals {
-        delivered: Some(7),
+        delivered: 7,
         copy: Some(Gid(3)),
         lease: LeaseWish::Late,
         ..online(0)

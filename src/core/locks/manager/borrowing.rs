@@ -70,7 +70,7 @@ impl State {
 impl<S: Server> Manager<S> {
     /// Notes that a session wants to borrow a table or sequence, from its next request on.
     pub(super) fn want_loan(&mut self, slot: u32, space: Space, is_sequence: bool) {
-        if self.directory.mode().lends_tables() && space.is_relation() {
+        if space.is_relation() {
             let requests = self.borrowing.requests.entry(slot).or_default();
             requests.spaces.insert(space, is_sequence);
         }

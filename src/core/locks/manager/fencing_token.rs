@@ -65,6 +65,7 @@ impl<S: Server> Manager<S> {
     /// Handles a change of the directory, or a checkpoint that may skip some. `last_gid` is the GID
     /// before it.
     pub fn follow(&mut self, directory: Directory, last_gid: Gid) {
+        self.void_enclosed();
         self.settle();
         let before = self.since();
         // Nobody would release the locks of the transactions that a checkpoint skips.
@@ -74,18 +75,12 @@ impl<S: Server> Manager<S> {
         let mut old = std::mem::replace(&mut self.directory, directory);
         self.last_gid = last_gid;
         let lock_state = self.server.lock_state();
-        lock_state.edition.store(self.directory.edition, SeqCst);
-        lock_state.is_on.store(self.directory.is_on, SeqCst);
-        let reports_in_parts = self.directory.mode().reports_in_parts();
-        (self.server).with_table(|table| table.allow_all_records(reports_in_parts));
+        lock_state.has_group.store(true, SeqCst);
         let has_peers = self.directory.fencing_tokens.keys().any(|m| *m != self.me);
         let serves_all = self.directory.shards().all(|(_, h)| h.member == self.me);
         lock_state.has_peers.store(has_peers, SeqCst);
         lock_state.serves_all.store(serves_all, SeqCst);
         lock_state.version.store(self.directory.version, SeqCst);
-        if before != 0 && !self.directory.is_on {
-            lock_state.waived.store(before, SeqCst);
-        }
         self.outlast_expelled(&old, before);
         if self.directory.short_leased() != old.short_leased()
             || self.directory.version != old.version + 1
@@ -154,7 +149,7 @@ impl<S: Server> Manager<S> {
             .with_table(|table| table.withhold_advisory(withholds));
         (self.home, self.remote_locks) = (Home::new(self.me), RemoteLocks::new(self.me));
         self.end_notices();
-        (self.granting, self.refusals) = Default::default();
+        (self.granting, self.refusals, self.enclosed) = Default::default();
         (self.borrowing, self.lending) = Default::default();
         self.surveys.clear();
         self.dismiss_all();
@@ -362,8 +357,7 @@ impl<S: Server> Manager<S> {
     pub fn close(&mut self, has_left: bool) {
         let lock_state = self.server.lock_state();
         if has_left {
-            lock_state.was_on.store(self.directory.is_on, SeqCst);
-            lock_state.is_on.store(false, SeqCst);
+            lock_state.has_group.store(false, SeqCst);
         }
         if has_left && self.since() != 0 && self.directory.fencing_tokens.len() == 1 {
             lock_state.waived.store(self.since(), SeqCst);

@@ -340,7 +340,7 @@ impl<S: Server> Manager<S> {
         });
     }
 
-    /// Tells sessions which spaces they can use without a word.
+    /// Tells sessions which spaces they can use without a word, and which the leader has.
     pub(super) fn publish_shards(&mut self) {
         let served = |(shard, home): (Space, crate::locks::directory::Home)| {
             (
@@ -352,7 +352,12 @@ impl<S: Server> Manager<S> {
                 },
             )
         };
-        (self.server).with_table(|table| table.serve(self.directory.shards().map(served)));
+        let leader = self.around.leader.filter(|leader| *leader != self.me);
+        let at_leader = (self.directory.shards()).filter(|(_, home)| Some(home.member) == leader);
+        self.server.with_table(|table| {
+            table.serve(self.directory.shards().map(served));
+            at_leader.for_each(|(shard, _)| table.set_at_leader(shard));
+        });
     }
 
     /// Forgets the spaces that have a new epoch. Returns how far their sequences are used.

@@ -89,10 +89,12 @@ impl<S: Server> Manager<S> {
         let (leader, ticks) = &mut self.homes.leader;
         let is_same = std::mem::replace(leader, self.around.leader) == self.around.leader;
         *ticks = if is_same { ticks.saturating_add(1) } else { 0 };
+        if !is_same && self.since() != 0 {
+            self.publish_shards();
+        }
         let is_settled =
             |member| self.directory.has_lease(member) || self.around.declining.contains(&member);
         if let (Some(heir), LEAD_TICKS..) = self.homes.leader
-            && self.directory.mode().home_follows_leader()
             && self.directory.default.member == self.me
             && heir != self.me
             && is_settled(heir)
@@ -159,10 +161,7 @@ impl<S: Server> Manager<S> {
         if home == self.me || !space.is_relation() || self.around.leaves_homes {
             return;
         }
-        match self.directory.mode().lends_tables() {
-            true => self.send(home, Message::Fetch { space }),
-            false => self.propose_move(space, self.me),
-        }
+        self.send(home, Message::Fetch { space });
     }
 
     /// Handles such a request. The relation moves once the member has lost as much time by round

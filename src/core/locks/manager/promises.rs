@@ -131,11 +131,6 @@ impl<S: Server> Manager<S> {
             .lock_state()
             .has_lease
             .store(lease != 0 && lease != self.promises.returned, SeqCst);
-        if !self.directory.is_on {
-            self.release_waiting(Gid::UNPLACED);
-            self.promises.peers.clear();
-            self.ticks.switched_off();
-        }
     }
 
     /// Gives the lease back. Statements stop to rely on it first, so nobody must wait for its end.
@@ -188,14 +183,14 @@ impl<S: Server> Manager<S> {
                     .owed
                     .insert(gid);
             }
-        } else if self.directory.is_on && self.acknowledge() < gid && slot < self.server.slots() {
+        } else if self.acknowledge() < gid && slot < self.server.slots() {
             self.promises.waiting.insert((gid, slot), 0);
         }
     }
 
     /// Lets a session wait for the promises of any GID that this member has delivered.
     pub(super) fn spread(&mut self, ticket: Ticket, gid: Gid) {
-        if !self.directory.is_on {
+        if !self.has_begun() {
             return self.answer(ticket, Answer::Granted { gid });
         }
         if self.server.visible() < gid {
@@ -220,7 +215,7 @@ impl<S: Server> Manager<S> {
     }
 
     pub(super) fn heard(&mut self, via: MemberId, frame: &Frame) {
-        if !self.directory.is_on {
+        if !self.has_begun() {
             return;
         }
         let peer = self.promises.peers.entry(frame.from).or_default();

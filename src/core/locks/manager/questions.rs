@@ -2,7 +2,6 @@
 
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
-use crate::locks::directory::Order;
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Mode, Owner, Space};
 use crate::locks::request::{Answer, Question, WaitPolicy};
@@ -59,8 +58,6 @@ impl<S: Server> Manager<S> {
     /// Handles a question of a session. Number 0 gets no answer.
     pub fn question(&mut self, ticket: Ticket, question: Question) {
         match question {
-            Question::Switch { is_on } => self.out.push(Output::Order(Order::Switch { is_on })),
-            Question::Update { edition } => self.out.push(Output::Order(Order::Update { edition })),
             Question::Spread { gid } => self.spread(ticket, gid),
             _ if self.since() == 0 => self.answer(ticket, Answer::Lost {}),
             Question::Doubt { doubt } => self.note_doubt(ticket, doubt),

@@ -13,6 +13,7 @@
 //! - A remote strong lock needs no question, because its rivals are sessions of the same member.
 //!   While it waits for them, it keeps out the readers of the other members. So its session soon
 //!   lets go of it, and asks again.
+//! - No member knows of the locks that its changesets enclose. A request waits for their delivery.
 //! - What a silent member holds, and what is withheld after an expulsion, is busy without an
 //!   answer.
 //!
@@ -145,13 +146,13 @@ impl<S: Server> Manager<S> {
     pub(super) fn may_answer(&mut self, asker: Owner, rivals: &[Owner]) -> bool {
         self.inquire(asker, rivals);
         rivals.is_empty()
-            || !self.is_behind(asker) && rivals.iter().any(|r| self.is_confirmed(asker, r.member))
+            || !self.is_behind(asker) && rivals.iter().any(|r| self.is_confirmed(asker, *r))
     }
 
     /// Like [`Manager::may_answer`], for the holders of several locks.
     pub(super) fn are_all_confirmed(&mut self, asker: Owner, holders: &[Owner]) -> bool {
         self.inquire(asker, holders);
-        holders.iter().all(|h| self.is_confirmed(asker, h.member))
+        holders.iter().all(|h| self.is_confirmed(asker, *h))
     }
 
     fn inquire(&mut self, asker: Owner, rivals: &[Owner]) {
@@ -181,7 +182,8 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    fn is_confirmed(&self, asker: Owner, member: MemberId) -> bool {
+    fn is_confirmed(&self, asker: Owner, holder: Owner) -> bool {
+        let member = holder.member;
         let Some(Inquiry { doubt, asked, .. }) = self.refusals.inquiries.get(&asker) else {
             return true;
         };
@@ -191,7 +193,8 @@ impl<S: Server> Manager<S> {
         };
         let is_silent = || (self.links.get(&member)).is_none_or(|link| link.silence >= patience);
         let answer = asked.get(&member).copied().flatten();
-        answer.is_some_and(|gid| gid <= self.last_gid) || member != self.me && is_silent()
+        answer.is_some_and(|gid| gid <= self.last_gid) && !self.enclosed.has(holder)
+            || member != self.me && is_silent()
     }
 
     pub(super) fn was_confirmed(&mut self, from: MemberId, asker: Owner, since: u64, gid: Gid) {

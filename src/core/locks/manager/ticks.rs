@@ -45,11 +45,6 @@ impl State {
     pub fn lease_changed(&mut self) {
         self.steady = 0;
     }
-
-    /// The next switch to group locks begins with a lease at once.
-    pub fn switched_off(&mut self) {
-        self.had_lease = false;
-    }
 }
 
 impl<S: Server> Manager<S> {
@@ -58,7 +53,7 @@ impl<S: Server> Manager<S> {
         let leads = around.leader == Some(self.me);
         self.server.lock_state().leads.store(leads, Relaxed);
         self.around = around;
-        if !self.directory.is_on {
+        if !self.has_begun() {
             return;
         }
         let now = self.server.now();
@@ -120,7 +115,7 @@ impl<S: Server> Manager<S> {
 
     /// Asks for the fencing token or the lease that this member lacks.
     pub(super) fn ask_for_token_and_lease(&mut self) {
-        if !self.directory.is_on || self.fencing_token.is_leaving {
+        if !self.has_begun() || self.fencing_token.is_leaving {
             return;
         }
         let Some(own) = self.own_fencing_token() else {

@@ -19,7 +19,7 @@ struct Link {
     /// When it loses all frames.
     down: std::ops::Range<u64>,
     /// Whether the receiver is of release 0.5.0.
-    is_old: bool,
+    offers_nothing: bool,
     /// Bytes that the receiver's disk takes in a millisecond, if it is slow.
     disk: Option<usize>,
     /// The most bytes that were under way.
@@ -34,7 +34,7 @@ impl Link {
         let (mut source, mut sink) = (&data[..], vec![0; data.len()]);
         let (mut sending, mut receiving) = (Sending::default(), Receiving::default());
         let mut ways = [VecDeque::new(), VecDeque::new()];
-        ways[1].extend((!self.is_old).then_some((0, OFFER)));
+        ways[1].extend((!self.offers_nothing).then_some((0, OFFER)));
         for now in 0.. {
             let (time, mut frames) = (Duration::from_millis(now), [Vec::new(), Vec::new()]);
             if self.down.contains(&now) {
@@ -75,9 +75,9 @@ fn with_delay(delay: u64) -> Link {
 }
 
 #[test]
-fn the_window_grows_on_a_long_link_unless_the_receiver_is_old() {
+fn the_window_grows_on_a_long_link_unless_the_receiver_offers_none() {
     let (mut new, mut old) = (with_delay(10), with_delay(10));
-    old.is_old = true;
+    old.offers_nothing = true;
     assert!(new.copy(100) * 4 < old.copy(100));
     assert!(new.most <= WINDOW_BYTES_MAX + CHUNK_BYTES as u64);
     assert!(old.most <= WINDOW_BYTES_MIN + CHUNK_BYTES as u64);

@@ -1,7 +1,7 @@
 //! Questions for locks, and the waits for their answers.
 
 use super::Locker;
-use super::backend::{Awaited, Backend, Failure, Result};
+use super::backend::{Awaited, Backend, Failure, Note, Result};
 use crate::ids::Gid;
 use crate::locks::job::Job;
 use crate::locks::key::{Lock, Mode, Space};
@@ -160,7 +160,6 @@ impl<B: Backend> Locker<B> {
             Question::Collect {} => Awaited::Job,
             _ => Awaited::Lock(lock.key),
         };
-        let may_repeat = wait_policy(question) == Some(WaitPolicy::Wait {});
         let end = timeout.map(|timeout| self.0.now() + timeout);
         let left = || end.map_or(Duration::MAX, |end| end.saturating_sub(self.0.now()));
         let mut until_search = self.0.deadlock_timeout();
@@ -181,8 +180,6 @@ impl<B: Backend> Locker<B> {
                     return Ok(Outcome::Again);
                 }
                 None if left().is_zero() => return Err(self.0.error(Failure::Timeout)),
-                // A release would withdraw the question.
-                None if may_repeat && self.0.must_release() => return Ok(Outcome::Again),
                 None => {}
             }
             self.0.send(number, Question::Search {});
@@ -217,7 +214,7 @@ impl<B: Backend> Locker<B> {
         }
         if waits {
             self.release_prefetched();
-            self.0.before_wait()?;
+            self.0.note(Note::Waits);
         }
         let outcome = (self.ask(question(wait_policy), lock, fencing_token, timeout)).await?;
         let lacks_doubt = wait_policy == (WaitPolicy::Try {}) && timeout.is_none();

@@ -7,7 +7,6 @@ use crate::locks::key::{Key, Lock, Space};
 use crate::locks::lock_state::{BackendLockState, SharedLockState};
 use crate::locks::request::{Answer, Question};
 use crate::locks::table::Table;
-use crate::mode::Release;
 use crate::shmem::trips::Purpose;
 use std::time::Duration;
 
@@ -64,9 +63,11 @@ pub enum Awaited {
 pub enum Note {
     /// The session has got a strong or an advisory lock. Its last holder may have committed.
     Granted,
+    /// It is about to wait for other sessions, which may commit meanwhile.
+    Waits,
     /// It has no advisory lock of the group any more.
     NoAdvisoryLocks,
-    /// The group has ceased to lock across members, and all locks are forgotten.
+    /// The group has ended with this member, and all locks are forgotten.
     Waived,
     /// It has counted a round trip, so it must be told when the client's request is done.
     Trip,
@@ -110,8 +111,6 @@ pub trait Backend {
     fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T;
     /// Whether the member grants locks, or is on its way there.
     fn is_granting(&self) -> bool;
-    /// Whether all members run at least this release.
-    fn all_run(&self, release: Release) -> bool;
 
     /// Whether the process has a client, whose requests may have several transactions.
     fn has_client(&self) -> bool;
@@ -133,10 +132,6 @@ pub trait Backend {
     fn refusal(&self) -> Option<Refusal>;
     /// Whether the transaction was told to abort.
     fn must_abort(&self) -> bool;
-    /// Whether the session must stop waiting, to release a lock in [`Backend::before_wait`].
-    fn must_release(&self) -> bool;
-    /// Called before a question that may wait for other sessions.
-    fn before_wait(&self) -> Result<(), Self>;
 
     /// A number that no question of this slot has had.
     fn next_number(&self) -> u64;

@@ -17,13 +17,13 @@ impl<B: Backend> Locker<B> {
         self.with(|s| s.transaction.cover = Cover::Broken);
     }
 
-    /// Returns the member's fencing token, and waits for it if there is none yet. `None` if the
-    /// group doesn't lock across members, or if this member is in no state to grant locks.
+    /// Returns the member's fencing token, and waits for it if there is none yet. `None` if there
+    /// is no group, or if this member is in no state to grant locks.
     pub async fn await_fencing_token(&self) -> Result<Option<u64>, B> {
         let lock_state = self.0.lock_state();
-        let look = || match (lock_state.is_on(), lock_state.fencing_token()) {
+        let look = || match (lock_state.has_group(), lock_state.fencing_token()) {
             (true, 0) => None,
-            (is_on, fencing_token) => Some(is_on.then_some(fencing_token)),
+            (has_group, fencing_token) => Some(has_group.then_some(fencing_token)),
         };
         if let Some(known) = look() {
             return Ok(known);
@@ -58,7 +58,7 @@ impl<B: Backend> Locker<B> {
     pub(super) async fn begin(&self) -> Result<Option<u64>, B> {
         self.check()?;
         let fencing_token = self.await_fencing_token().await?;
-        if fencing_token.is_none() && self.0.lock_state().is_on() {
+        if fencing_token.is_none() && self.0.lock_state().has_group() {
             return Err(self.0.error(Failure::Unavailable));
         }
         self.check()?;

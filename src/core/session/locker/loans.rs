@@ -18,7 +18,7 @@ impl<B: Backend> Locker<B> {
 
     /// Whether the session may ask for loans.
     pub(super) fn borrows(&self) -> bool {
-        self.0.lock_state().mode().lends_tables() && self.0.may_borrow()
+        self.0.lock_state().has_group() && self.0.may_borrow()
     }
 
     /// Whether it does so now.

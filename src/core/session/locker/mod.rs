@@ -20,6 +20,7 @@ mod loans;
 mod objects;
 mod patience;
 mod prefetch;
+mod put_off;
 mod refusals;
 mod rows;
 pub mod state;

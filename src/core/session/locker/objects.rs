@@ -9,14 +9,12 @@ use crate::ids::Gid;
 use crate::limits::READ_LEASE;
 use crate::locks::key::{Lock, RELATIONS, Space};
 use crate::locks::request::{Acquire, Locks, Question, WaitPolicy};
-use crate::mode::GroupMode;
 
 /// Whether a lock needs remote strong locks, because it keeps out weak locks or autovacuum.
 #[must_use]
-pub fn has_remote_locks(lock: Lock, mode: GroupMode) -> bool {
+pub fn has_remote_locks(lock: Lock) -> bool {
     let is_relation = lock.key.id >> 32 == u64::from(RELATIONS);
-    lock.key.space.is(Space::OBJECTS)
-        && (lock.mode.is_against_weak() || is_relation && mode.waits_at_origin())
+    lock.key.space.is(Space::OBJECTS) && (lock.mode.is_against_weak() || is_relation)
 }
 
 impl<B: Backend> Locker<B> {
@@ -72,7 +70,7 @@ impl<B: Backend> Locker<B> {
     /// Gets a strong lock from its home, and raises its remote strong locks on the other members if
     /// it needs any. Returns false if the lock is not free, and `wait_policy` doesn't wait.
     pub async fn strong(&self, lock: Lock, wait_policy: WaitPolicy) -> Result<bool, B> {
-        let remote_locks = has_remote_locks(lock, self.0.lock_state().mode());
+        let remote_locks = has_remote_locks(lock);
         self.acquire_object(lock, wait_policy, remote_locks).await
     }
 
@@ -81,7 +79,7 @@ impl<B: Backend> Locker<B> {
         // A member that is cut off must not grant the lock, only to end the session for its loss.
         let lock_state = self.0.lock_state();
         let may_go_on = || {
-            !lock_state.is_on()
+            !lock_state.has_group()
                 || lock_state.fencing_token() != 0
                     && lock_state.is_confirmed(self.0.now(), READ_LEASE)
         };
@@ -181,7 +179,7 @@ impl<B: Backend> Locker<B> {
     }
 
     /// Waits for the transactions of other members whose weak locks conflict with this lock now.
-    /// Returns false if the group doesn't lock across members.
+    /// Returns false without a group.
     pub async fn drain(&self, lock: Lock) -> Result<bool, B> {
         while let Some(fencing_token) = self.begin().await? {
             match self

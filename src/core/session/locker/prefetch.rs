@@ -36,8 +36,7 @@ impl<B: Backend> Locker<B> {
     /// Whether the session can prefetch, and there are other members to ask.
     pub fn prefetches(&self) -> bool {
         let lock_state = self.0.lock_state();
-        lock_state.mode().prefetches_locks()
-            && lock_state.has_peers()
+        lock_state.has_peers()
             && lock_state.fencing_token() != 0
             && self.0.may_prefetch()
             && self.0.is_granting()

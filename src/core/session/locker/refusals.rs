@@ -6,12 +6,11 @@ use super::backend::{Awaited, Backend, Result};
 use super::state::Refusal;
 use crate::locks::key::Lock;
 use crate::locks::request::{Doubt, Question};
-use crate::mode::Release;
 
 impl<B: Backend> Locker<B> {
     /// Called before the question with this number is sent, which does not wait for its locks.
     pub(super) fn doubt(&self, number: u64, is_advisory: bool) {
-        let Some(refusal) = self.0.refusal().filter(|_| self.0.all_run(Release::V0_6)) else {
+        let Some(refusal) = self.0.refusal() else {
             return;
         };
         let (news, awaits_commits) = (self.0.news(), refusal == Refusal::Tells);

@@ -103,6 +103,8 @@ pub struct State {
     /// The first question that could skip a row, since the count of news has had this value.
     pub(super) first_skip: Option<(u64, u64)>,
     pub(super) impatience: Option<Impatience>,
+    /// So many more commits enclose no locks, because the leader has lately left some open.
+    pub(super) asks_first: u32,
 }
 
 impl State {
@@ -127,6 +129,7 @@ impl State {
         at_home: 0,
         first_skip: None,
         impatience: None,
+        asks_first: 0,
     };
 
     /// The fencing token of the session's locks, if it has any.

@@ -15,7 +15,7 @@ pub enum Drawn {
     Value(i64),
     /// The home has none in stock.
     Empty,
-    /// The group doesn't lock across members, so sequences have no homes.
+    /// There is no group yet, so sequences have no homes.
     NoHome,
 }
 
@@ -51,7 +51,7 @@ impl<B: Backend> Locker<B> {
                 return Ok(drawn);
             }
         }
-        match self.0.lock_state().is_on() {
+        match self.0.lock_state().has_group() {
             true => Err(self.0.error(Failure::Unavailable)),
             false => Ok(Drawn::NoHome),
         }

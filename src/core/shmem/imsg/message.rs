@@ -6,7 +6,6 @@ use crate::changeset::LockMode;
 use crate::changeset::outline::Outline;
 use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, MemberId};
-use crate::limits::RESERVED_RELATIONS_MAX;
 use crate::locks::directory::Claim;
 use crate::locks::key::Space;
 use crate::locks::request::{Answer, Question};
@@ -25,8 +24,10 @@ pub enum ToCoordinator {
         ticket: u64,
         /// Header, writeset and entries.
         changeset: Chain,
-        /// What it says about its locks, if the group locks across members.
+        /// What it says about its locks, if it belongs to a transaction.
         claim: Option<Claim>,
+        /// Whether the chain begins with locks that travel with the changeset.
+        encloses: bool,
     },
     /// A question for the lock manager.
     Locks {
@@ -114,26 +115,6 @@ pub enum ToCoordinator {
         ticket: u64,
         /// GID of the commit.
         gid: Gid,
-    },
-    /// A session asks for a reservation of relations. The answer is [`ToWorker::BarrierReached`],
-    /// as for `ReadBarrier`.
-    Reserve {
-        /// Number of the wait; no transaction has the same.
-        ticket: u64,
-        /// OIDs of the relations, filled up with 0.
-        relations: [u32; RESERVED_RELATIONS_MAX],
-        /// Whether the session waits while its member may not reserve anything.
-        waits: bool,
-    },
-    /// The transaction that needed the reservation is over and was not multicast.
-    Release,
-    /// A session waits until no other member has a reservation of the relation. The answer is
-    /// [`ToWorker::BarrierReached`], as for `ReadBarrier`.
-    AwaitFree {
-        /// Number of the wait; no transaction has the same.
-        ticket: u64,
-        /// OID of the relation.
-        relation: u32,
     },
     /// A session asks for a prepared transaction that holds a key. The answer is
     /// [`ToWorker::Conflict`] with its GID, or [`ToWorker::BarrierReached`] with the last GID.
@@ -224,14 +205,18 @@ pub enum ToWorker {
         /// Member on which that transaction ran.
         origin: MemberId,
     },
-    /// The transaction failed because another member has reserved a relation that it writes.
-    Reserved {
+    /// The transaction failed because another member has a lock that its changeset has enclosed.
+    Locked {
         /// The transaction's ticket.
         ticket: u64,
-        /// OID of the reserved relation.
+        /// OID of the relation of that lock.
         relation: u32,
-        /// Member that has the reservation.
-        member: MemberId,
+    },
+    /// The changeset was skipped. The worker may ask for the locks that it has enclosed, and send
+    /// it again.
+    AskFirst {
+        /// The transaction's ticket.
+        ticket: u64,
     },
     /// The transaction failed because it had to be compared with keys that the certifier has
     /// dropped.
@@ -462,7 +447,7 @@ fields!(ApplyRequest {
 });
 
 variants!(ToCoordinator {
-    1 => Multicast { ticket, changeset, claim },
+    1 => Multicast { ticket, changeset, claim, encloses },
     2 => Locks { number, question },
     3 => Fragment { ticket, fragment },
     4 => DropFragments { ticket },
@@ -474,9 +459,6 @@ variants!(ToCoordinator {
     10 => ReadBarrier { ticket },
     11 => OrderBarrier { ticket },
     12 => AwaitVisibleEverywhere { ticket, gid },
-    13 => Reserve { ticket, relations, waits },
-    14 => Release,
-    15 => AwaitFree { ticket, relation },
     16 => HelperReady { helper },
     17 => Applied { gid },
     18 => HelperBlocked { gid, dropped },
@@ -497,7 +479,7 @@ variants!(ToCoordinator {
 variants!(ToWorker {
     1 => Pass { ticket, gid, time },
     2 => Conflict { ticket, relation, gid, origin },
-    3 => Reserved { ticket, relation, member },
+    3 => Locked { ticket, relation },
     4 => BelowFloor { ticket },
     5 => NotPrimary { ticket },
     7 => Fragment { ticket, kept },
@@ -511,6 +493,7 @@ variants!(ToWorker {
     15 => Failed,
     16 => Dependent { ticket, relation },
     17 => ColumnVersions { ticket, first },
+    18 => AskFirst { ticket },
 });
 
 variants!(ToHelper {
@@ -598,11 +581,13 @@ mod tests {
                 ticket,
                 changeset,
                 claim: None,
+                encloses: false,
             },
             ToCoordinator::Multicast {
                 ticket,
                 changeset,
                 claim: Some(claim),
+                encloses: true,
             },
             ToCoordinator::Ahead {
                 number,
@@ -654,21 +639,11 @@ mod tests {
             ToCoordinator::ReadBarrier { ticket },
             ToCoordinator::OrderBarrier { ticket },
             ToCoordinator::AwaitVisibleEverywhere { ticket, gid },
-            ToCoordinator::Reserve {
-                ticket,
-                relations: [1, 2, 3, 4, 5, 6, 7, u32::MAX],
-                waits: true,
-            },
-            ToCoordinator::Release,
             ToCoordinator::NextHolder {
                 ticket,
                 hash: u64::MAX,
                 mode: LockMode::Update,
                 after: gid,
-            },
-            ToCoordinator::AwaitFree {
-                ticket,
-                relation: u32::MAX,
             },
             ToCoordinator::Fragment {
                 ticket,
@@ -713,11 +688,11 @@ mod tests {
             ToWorker::Done,
             ToWorker::Failed,
             ToWorker::BarrierReached { ticket, gid },
-            ToWorker::Reserved {
+            ToWorker::Locked {
                 ticket,
                 relation: u32::MAX,
-                member: MemberId(u16::MAX),
             },
+            ToWorker::AskFirst { ticket },
             ToWorker::Fragment { ticket, kept: true },
             ToWorker::FragmentsLost { ticket },
         ]);

@@ -97,11 +97,11 @@ pgr_xid_assigned(void)
 #define PGR_CONSISTENCY_BEFORE		1
 #define PGR_CONSISTENCY_AFTER		2
 #define PGR_CONSISTENCY_FRESH		4
-#define PGR_CONSISTENCY_AUTO		8	/* fresh only with locks of the group */
 
-/* Values of replication_locks. */
-#define PGR_LOCKS_LOCAL		0
-#define PGR_LOCKS_GROUP		1
+/* Values of replication_resync. */
+#define PGR_RESYNC_OFF			0
+#define PGR_RESYNC_ON			1
+#define PGR_RESYNC_OVERWRITE	2
 
 /* Values of replication_row_locks. */
 #define PGR_ROW_LOCKS_WAIT		0
@@ -180,9 +180,13 @@ extern bool pgr_check_gid(char **newval, void **extra, GucSource source);
 extern bool pgr_check_log_keep_size(int *newval, void **extra, GucSource source);
 extern void pgr_assign_read_after(const char *newval, void *extra);
 extern const char *pgr_show_last_gid(void);
-extern const char *pgr_show_locks(void);
-extern const char *pgr_show_group_xids(void);
-extern const char *pgr_show_consistency(void);
+extern const char *pgr_show_resync(void);
+
+/* Checks the value of a setting that only earlier releases have. */
+extern bool pgr_check_retired(const char *name, const char *value, GucSource source);
+
+/* The value of such a setting that this release behaves as. */
+extern const char *pgr_show_retired(const char *name);
 
 /* The client does not know the latest value of replication_last_gid. */
 extern PGDLLIMPORT bool pgr_gid_unreported;
@@ -675,16 +679,6 @@ pgr_copy_read_interrupt(bool blocked)
 		pgr_do_copy_read_interrupt(blocked);
 }
 
-extern void pgr_do_write_interrupt(void);
-
-/* In ProcessClientWriteInterrupt(), when the client does not read. */
-static inline void
-pgr_write_interrupt(void)
-{
-	if (unlikely(pgr_abort_pending))
-		pgr_do_write_interrupt();
-}
-
 /* DETAIL for a victim: which relation, which member; a static string. */
 extern const char *pgr_victim_detail(void);
 
@@ -702,53 +696,6 @@ extern PGDLLIMPORT bool pgr_in_batch;
  * awaited, and that message is the first that can be answered with the error.
  */
 extern PGDLLIMPORT bool pgr_victim_untold;
-
-/* The query, or the batch of messages so far, may be run again if it fails. */
-extern PGDLLIMPORT bool pgr_may_retry;
-
-/* The last error was not reported, for what failed is run again. */
-extern PGDLLIMPORT bool pgr_retrying;
-
-/* Messages that were read before are read again, before any other. */
-extern PGDLLIMPORT bool pgr_repeats;
-
-extern void pgr_do_keep_message(int type, const char *body, int length);
-extern void pgr_do_begin_query(const RawStmt *stmt);
-extern bool pgr_do_retry(void);
-
-/* A message was read from the client. */
-static inline void
-pgr_keep_message(int type, const StringInfoData *body)
-{
-	if (unlikely(replication_retry > 0) && pgr_replicated())
-		pgr_do_keep_message(type, body->data, body->len);
-}
-
-/*
- * The statement of a simple query, NULL if that has not exactly one, or of a
- * Bind message is about to run.
- */
-static inline void
-pgr_begin_query(const RawStmt *stmt)
-{
-	if (unlikely(replication_retry > 0) && pgr_replicated())
-		pgr_do_begin_query(stmt);
-}
-
-/*
- * The main loop has caught an error, and interrupts are held: is what failed to
- * be run again instead of reporting it?  Raises nothing.
- */
-static inline bool
-pgr_retry(void)
-{
-	pgr_retrying = unlikely(pgr_may_retry) && pgr_do_retry();
-	return pgr_retrying;
-}
-
-/* Type and body of the next message to be read again. */
-extern int	pgr_repeated_type(void);
-extern void pgr_repeat_message(StringInfo body);
 
 /*
  * What is at work ends the transaction (COMMIT, ROLLBACK), or it is not known yet
@@ -777,7 +724,6 @@ pgr_await_message(bool in_batch)
 	if (!in_batch)
 	{
 		pgr_ending = false;
-		pgr_may_retry = false;
 		/* The client was told of another error. */
 		pgr_victim_untold = false;
 		if (unlikely(pgr_counts_trips))
@@ -896,15 +842,6 @@ pgr_before_notifying(void)
 /* The transaction waits until all members show it. */
 extern PGDLLIMPORT bool pgr_awaits_shown;
 
-/*
- * The session lost several times in a row: before its next transaction has a
- * snapshot it asks for the relations on which it did.
- */
-extern PGDLLIMPORT bool pgr_reserves;
-
-/* The transaction that begins is to see what an earlier try lost against. */
-extern PGDLLIMPORT bool pgr_awaits_winner;
-
 /* Transactions are to see the GID in replication_read_after. */
 extern PGDLLIMPORT bool pgr_reads_after;
 
@@ -916,15 +853,13 @@ extern void pgr_do_committed(void);
 /*
  * A transaction is about to take its first snapshot: waits until it contains
  * what the group has acknowledged or a certain GID, if the session asks for
- * that, what was ordered before its reservation, or what an earlier try lost
- * against.
+ * that.
  */
 static inline void
 pgr_before_snapshot(void)
 {
 	if (pgr_replicated() &&
-		((replication_consistency & PGR_CONSISTENCY_READS) ||
-		 pgr_reserves || pgr_awaits_winner || pgr_reads_after))
+		((replication_consistency & PGR_CONSISTENCY_READS) || pgr_reads_after))
 		pgr_do_before_snapshot();
 }
 
@@ -1459,12 +1394,10 @@ extern void CreateDatabaseUsingWalLog(Oid src_dboid, Oid dst_dboid, Oid src_tsid
 extern void remove_dbtablespaces(Oid db_id);
 
 /* Is a relation logged after all, so that all members have its content? */
-extern bool pgr_do_shares_unlogged(void);
-
 static inline bool
 pgr_shares_unlogged(void)
 {
-	return pgr_replicated() && pgr_do_shares_unlogged();
+	return pgr_replicated() && replication_unlogged_tables != PGR_UNLOGGED_LOCAL;
 }
 
 /*

@@ -1,7 +1,7 @@
 /*
  * Transaction IDs that mean the same on all members of a replication group.
- * SQL sees these "group IDs" as replication_group_xids says.  Storage keeps
- * the member's own XIDs, and a log leads from those to the group's.
+ * SQL sees these "group IDs".  Storage keeps the member's own XIDs, and a log
+ * leads from those to the group's.
  */
 #ifndef POSTGRES_R_XIDS_H
 #define POSTGRES_R_XIDS_H
@@ -127,7 +127,7 @@ pgr_inserted_xmin(XLogReaderState *record, uint8 flags)
 }
 
 /*
- * Freezing puts the group ID in place of a row's XID, whatever the setting is.
+ * Freezing puts the group ID in place of a row's XID.
  * For a page, the first call looks them up, and the second one stores them in
  * the critical section.  If pgr_freezes_xmins, WAL needs an image of the page.
  */

@@ -149,8 +149,8 @@ impl Connection {
         self.query(sql).map(drop)
     }
 
-    /// Has `pg_stat_activity` show only this server from now on, as it does in releases that lack
-    /// the setting.
+    /// Has `pg_stat_activity` show only this server from now on. Stock PostgreSQL lacks the
+    /// setting.
     pub fn hide_other_members(&mut self) -> Result<()> {
         self.execute(
             "SELECT set_config('replication_activity', 'member', false)

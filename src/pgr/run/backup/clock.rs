@@ -22,7 +22,7 @@ pub struct GroupClock {
 }
 
 impl GroupClock {
-    /// While a member runs an earlier release, there is only this machine's clock.
+    /// Until an upgrade has completed the catalogs, there is only this machine's clock.
     pub fn ask(member: &mut Connection) -> libpq::Result<GroupClock> {
         let exists = member.query_one(EXISTS)?.is_true(0);
         let Some(row) = exists

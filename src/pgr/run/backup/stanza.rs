@@ -98,8 +98,7 @@ pub struct Backup {
     pub is_full: bool,
     /// Whether it has a page with a wrong checksum.
     pub is_damaged: bool,
-    /// Seconds since 1970, rounded down. They are the group's time, except in backups of releases
-    /// before 0.6.0.
+    /// Seconds since 1970, rounded down. They are the group's time, if the backup knew that.
     pub start: i64,
     pub stop: i64,
     /// The start by the clock of its machine.

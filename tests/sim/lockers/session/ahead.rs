@@ -18,13 +18,12 @@ const SERIAL: SerialKey = SerialKey {
 
 impl Session {
     pub(super) fn ask_ahead(&mut self, c: &mut Context<'_>) {
-        let (wrong, mode) = (choose(c.rng, false), c.machine.lock_state.mode());
+        let wrong = choose(c.rng, false);
         let (mut request, mut statement) = (Ahead::default(), Statement::default());
         for lock in self.plan.iter().rev().chain([&wrong]) {
             if !lock.mode.is_weak() && !lock.key.space.is_advisory() {
                 request.locks.push(*lock);
-                (request.locks)
-                    .extend(has_remote_locks(*lock, mode).then(|| lock.as_remote_lock()));
+                (request.locks).extend(has_remote_locks(*lock).then(|| lock.as_remote_lock()));
             }
         }
         if c.rng.per_mille(200) {

@@ -1,13 +1,14 @@
 //! How a transaction commits and ends. Each step of its end takes one of the simulation, so that
 //! other sessions can meet it half ended.
 
-use super::{Context, Returned, Session, State};
+use super::{Context, Returned, Session, Skipped, State};
 use crate::lockers::changeset::{Changeset, Grain, RowUse};
 use crate::lockers::process::{Message, Statement};
-use crate::lockers::rivals::Reveal;
+use crate::lockers::rivals::{Knowledge, Reveal};
 use crate::scenario::Plant;
 use pgr_core::certifier::pins::PinStep;
 use pgr_core::ids::Gid;
+use pgr_core::locks::key::Lock;
 use pgr_core::locks::lock_state::End;
 use pgr_core::locks::server::Server;
 use pgr_core::session::locker::state;
@@ -22,11 +23,62 @@ pub enum Ending {
 
 impl Session {
     pub(super) fn commit(&mut self, c: &mut Context<'_>) {
+        let may_enclose = c.may_enclose || c.plant == Plant::IgnoresOldMembers;
+        let encloses = may_enclose && c.rng.per_mille(800);
+        match self.put_off.clone().filter(|locks| !locks.is_empty()) {
+            Some(locks) => self.claim(c, locks, encloses),
+            None => self.commit_with(c, Vec::new()),
+        }
+    }
+
+    /// Asks for locks that were put off, as `src/worker/locks/commit.rs` does.
+    fn claim(&mut self, c: &mut Context<'_>, mut locks: Vec<Lock>, encloses: bool) {
+        locks.sort_unstable();
+        locks.dedup();
+        let statement = (Statement::default(), c.habits.cancelling);
+        self.execute(c, statement, async move |locker| {
+            let enclosed = match encloses {
+                true => locker.enclose(&mut locks).await?,
+                false => Vec::new(),
+            };
+            let busy = locker.ask_first(&locks).await?;
+            Ok(Returned::Claimed(busy.is_none().then_some(enclosed)))
+        });
+    }
+
+    /// Its changeset was skipped.
+    fn go_on_after(&mut self, c: &mut Context<'_>, skipped: Skipped) {
+        let enclosed = self
+            .enclosing
+            .take()
+            .expect("it has enclosed locks")
+            .enclosed;
+        if skipped == Skipped::LeftOpen {
+            self.locker.left_open();
+            let statement = (Statement::default(), c.habits.cancelling);
+            return self.execute(c, statement, async move |locker| {
+                locker.goes_on().await;
+                let busy = locker.ask_first(&enclosed).await?;
+                Ok(Returned::Claimed(busy.is_none().then(Vec::new)))
+            });
+        }
+        let has_rival =
+            |lock: &Lock| (c.check.rivals).has_any((c.site, self.slot), *lock, self.known.0);
+        assert!(
+            c.habits.has_faults || enclosed.iter().any(has_rival),
+            "{enclosed:?} are busy without a rival"
+        );
+        self.roll_back(c);
+    }
+
+    pub(super) fn commit_with(&mut self, c: &mut Context<'_>, enclosed: Vec<Lock>) {
         self.give_back(c);
         self.locker.end_loans();
-        let mut claim = self.locker.claim(true, |_| true).expect("it has its locks");
+        let put_off = self.put_off.clone().unwrap_or_default();
+        let claim = self.locker.claim(true, |_| put_off.is_empty());
+        let mut claim = claim.expect("it has its locks");
         // A reader's changeset does not rely on its table locks.
-        let locks = match claim.fencing_token {
+        let mut locks = match claim.fencing_token {
             0 => Vec::new(),
             _ => self.local(c, |local| local.held.clone()),
         };
@@ -34,21 +86,26 @@ impl Session {
         if c.plant == Plant::NoFence {
             claim.fencing_token = 0;
         }
-        let (rows, xid) = (
-            locks.iter().copied().filter_map(RowUse::of),
-            c.rng.next_u64(),
-        );
+        let rows = locks.iter().copied().filter_map(RowUse::of);
+        let (rows, xid) = (rows.chain(self.trespassed).collect(), c.rng.next_u64());
+        locks.retain(|(lock, _)| !self.puts_off(*lock));
         let mut changeset = Changeset {
             claim: Some(claim),
-            rows: rows.chain(self.trespassed).collect(),
+            rows,
             locks,
+            put_off,
+            enclosed,
             grain: match c.rng.per_mille(c.habits.blurring) {
                 true => c.rng.pick(&[Grain::Coarse, Grain::Twins]),
                 false => Grain::Exact,
             },
             ..Changeset::empty(xid, None)
         };
-        if c.rng.per_mille(c.habits.preparing) {
+        if !changeset.enclosed.is_empty() {
+            let (asked, commits) = (c.now, None);
+            (self.known.0, self.enclosing) =
+                (Knowledge { asked, commits }, Some(changeset.clone()));
+        } else if c.rng.per_mille(c.habits.preparing) {
             changeset.step = Some(PinStep::Prepare {
                 name: xid.to_le_bytes().to_vec(),
                 owner: Vec::new(),
@@ -78,7 +135,7 @@ impl Session {
 
     pub(super) fn multicast(&mut self, c: &mut Context<'_>, changeset: Changeset) {
         self.post(c);
-        (self.number, self.verdict) = (self.number + 1, None);
+        (self.number, self.verdict, self.skipped) = (self.number + 1, None, None);
         c.told.push(Message::Multicast(self.number, changeset));
     }
 
@@ -96,7 +153,10 @@ impl Session {
                     (c.check.rivals).reveals((c.site, self.slot), Reveal::Commit(gid));
                     self.state = State::Committing(gid);
                 }
-                Some(None) => self.roll_back(c),
+                Some(None) => match self.skipped.take() {
+                    Some(skipped) => self.go_on_after(c, skipped),
+                    None => self.roll_back(c),
+                },
                 None => {}
             },
             State::Held(_)

@@ -1,0 +1,7 @@
+//! What is needed to read the logs, checkpoints and settings of earlier releases. See `README.md`.
+
+pub mod message;
+pub mod mode;
+pub mod reservation;
+pub mod settings;
+pub mod verdicts;

@@ -1,0 +1,40 @@
+//! What becomes of a value for a setting that is gone. One that is stored must not stop a server, a
+//! login or a restore. One that a session asks for now is refused.
+
+use crate::pg::guard::Result;
+use crate::pg::text::c_string;
+use crate::pg::{backend, elog, guc, sys};
+use pgr_core::past::settings;
+use std::ffi::CStr;
+
+/// The check hook of such a setting.
+pub fn check(name: &str, value: &str, source: sys::GucSource) -> Result<bool> {
+    let Some(setting) = settings::find(name).filter(|setting| !setting.honours(value)) else {
+        return Ok(true);
+    };
+    let is_told = match source {
+        // Each process reads the files.
+        ..=sys::PGC_S_ARGV => backend::is_postmaster(),
+        sys::PGC_S_GLOBAL..=sys::PGC_S_DATABASE_USER => backend::is_client(),
+        sys::PGC_S_TEST if setting.is_in_dumps => true,
+        _ => {
+            guc::refuse(c"This setting has been removed.", Some(setting.hint));
+            return Ok(false);
+        }
+    };
+    if is_told {
+        let message = c_string(&format!(
+            "setting \"{name}\" has been removed, and its value is ignored"
+        ))?;
+        elog::warn(&message, c"Reset it where it is stored.", setting.hint)?;
+    }
+    Ok(true)
+}
+
+/// The value that this release behaves as.
+#[must_use]
+pub fn shown(name: &str) -> &'static CStr {
+    settings::find(name)
+        .and_then(|setting| setting.value)
+        .unwrap_or_default()
+}
