@@ -90,9 +90,12 @@ pub fn add_current() -> Result<()> {
         if start_stop::is_alone() {
             return Ok(());
         }
-        Err(PgError::new("0A000", "cannot add an existing database to a replication group with several members")
-            .detail("The other members don't have its content.")
-            .hint("Run ALTER SYSTEM START REPLICATION, create a new database, and restore a dump into it."))
+        Err(PgError::new(
+            "0A000",
+            "cannot add an existing database to a replication group with several members",
+        )
+        .detail("The other members don't have its content.")
+        .hint("Create a new database, and restore a dump into it."))
     };
     check_alone()?;
     check()?;

@@ -96,13 +96,12 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         GroupState::Online if founding::is_under_way() => GroupState::Joining,
         state => state,
     };
+    let step = shmem::reports().upgrade_step.get();
     let failure = match state {
         GroupState::Failed => shmem::group().failure.get(),
         GroupState::Stalled => disks::problem(),
         GroupState::Lagging => disks::lack().unwrap_or_else(|| disks::LAGS.into()),
-        GroupState::Recovering if !shmem::reports().upgrade_step.get().is_empty() => {
-            shmem::reports().upgrade_step.get()
-        }
+        GroupState::Recovering | GroupState::Joining if !step.is_empty() => step,
         GroupState::Joining if !shmem::reports().join_problem.get().is_empty() => {
             shmem::reports().join_problem.get()
         }

@@ -275,10 +275,12 @@ fn check_open() -> Result<()> {
             "\"replication_gcs\" is not set, and the database belongs to",
             "Set \"replication_gcs\" and restart the server.",
         )),
-        GroupState::Off | GroupState::Recovering if !step.is_empty() => Err(closed(
-            "It waits for a step of the upgrade of",
-            &format!("{}.", crate::worker::errors::capitalized(&step)),
-        )),
+        GroupState::Off | GroupState::Recovering | GroupState::Joining if !step.is_empty() => {
+            Err(closed(
+                "It waits for a step of the upgrade of",
+                &format!("{}.", crate::worker::errors::capitalized(&step)),
+            ))
+        }
         GroupState::Off | GroupState::Recovering => Err(closed(
             "It is catching up with",
             "Try again in a moment, or connect to another member of the group.",

@@ -56,6 +56,18 @@ fn a_stored_value_gets_a_warning_and_that_of_a_session_an_error() {
     let warning = "setting \"replication_retry\" has been removed, and its value is ignored";
     assert_eq!(Vec::from_iter(warnings.try_iter()), [warning]);
 
+    client
+        .batch_execute(
+            "CREATE FUNCTION f(int4) RETURNS int4 IMMUTABLE LANGUAGE sql
+               SET replication_retry = 4 SET replication_group_xids = off AS 'SELECT $1';
+             CREATE TABLE checked (v int4 CHECK (f(v) > 0)); CREATE INDEX ON checked (f(v))",
+        )
+        .expect("a dump restores");
+    let fill = "INSERT INTO checked SELECT generate_series(1, 10); ANALYZE checked";
+    later.batch_execute(fill).expect(fill);
+    assert_eq!(warnings.try_iter().count(), 2, "one for each setting");
+    assert_eq!(group.assert_identical(), 11);
+
     group.restart_with(2, "replication_resync = on\n");
     let shown = group.client(2).query_one("SHOW replication_resync", &[]);
     assert_eq!(shown.expect("a value").get::<_, &str>(0), "on");

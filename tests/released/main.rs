@@ -200,6 +200,14 @@ fn an_upgrade_goes_on_after_a_crash_at_each_step() {
     group.assert_identical();
 }
 
+#[test]
+fn a_member_that_had_joined_names_the_step_too() {
+    let release = &RELEASE_0_5_0;
+    let group = unpack(release.name, release.depth, &support::bin_dir());
+    group.start_quietly(2);
+    await_step(&group.servers[1], "stop all members");
+}
+
 /// Counts the marks by which a group replicates new databases.
 const MARKS: &str = "SELECT count(*) FROM pg_shdepend WHERE deptype = 'w'";
 

@@ -110,8 +110,12 @@ needs_root_and() { # programs…
 # Puts a pgBackRest that knows PostgreSQL 18 into PATH. One that it has to build is kept.
 find_pgbackrest() {
 	PATH=$trees/pgbackrest:$PATH
-	printf '%s\n' 'pgBackRest 2.55' "$(pgbackrest version 2>/dev/null)" | sort -CV ||
-		OPTIMIZATION=0 "$top/scripts/pgbackrest" "$trees/pgbackrest" >"$work/log" 2>&1 || return 1
+	# Two suites may need it at the same time.
+	(
+		flock 9
+		printf '%s\n' 'pgBackRest 2.55' "$(pgbackrest version 2>/dev/null)" | sort -CV ||
+			OPTIMIZATION=0 "$top/scripts/pgbackrest" "$trees/pgbackrest" >"$work/log" 2>&1
+	) 9>"$trees/pgbackrest.lock" || return 1
 	hash -r
 }
 
