@@ -1,7 +1,7 @@
 //! What may come of a permutation.
 
 use crate::placement::Placement;
-use crate::spec::{Level, Locks};
+use crate::spec::Level;
 use std::collections::BTreeMap;
 
 /// What came of a run: of each session, each step, `final` and `waiting`.
@@ -13,8 +13,6 @@ pub enum Condition {
     Level(Level),
     /// `rr`: REPEATABLE READ, and what has its snapshots.
     Snapshot,
-    /// `defaults` or `bypassed`: the group's locks, on which the rule of SERIALIZABLE depends.
-    Locks(Locks),
     /// All sessions on one member.
     One,
     /// Not all on one.
@@ -37,11 +35,10 @@ pub struct Expectation {
 
 impl Expectation {
     /// Whether the line is about such a run.
-    pub fn applies(&self, level: Level, placement: &Placement, locks: Locks) -> bool {
+    pub fn applies(&self, level: Level, placement: &Placement) -> bool {
         self.conditions.iter().all(|condition| match *condition {
             Condition::Level(wanted) => wanted == level,
             Condition::Snapshot => level != Level::ReadCommitted,
-            Condition::Locks(wanted) => wanted == locks,
             Condition::One => placement.is_one(),
             Condition::Apart => !placement.is_one(),
             Condition::Together(a, b) => placement.together(a, b),

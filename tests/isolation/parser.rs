@@ -3,7 +3,7 @@
 
 use crate::expectation::{Condition, Expectation};
 use crate::placement::Placement;
-use crate::spec::{Level, Locks, Move, Permutation, Session, Spec, Step};
+use crate::spec::{Level, Move, Permutation, Session, Spec, Step};
 
 const KEYWORDS: &[&str] = &[
     "locks",
@@ -262,8 +262,6 @@ impl Parser {
             return Ok(Condition::Level(level));
         }
         match word {
-            "defaults" => Ok(Condition::Locks(Locks::Group)),
-            "bypassed" => Ok(Condition::Locks(Locks::Bypassed)),
             "one" => Ok(Condition::One),
             "apart" => Ok(Condition::Apart),
             _ => {

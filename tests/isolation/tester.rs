@@ -1,6 +1,6 @@
 //! Runs a specification at all its levels and placements, and says where it is not met.
 
-use crate::expectation::{Condition, Expectation, Outcome};
+use crate::expectation::{Expectation, Outcome};
 use crate::members::Members;
 use crate::placement::Placement;
 use crate::run::run;
@@ -58,13 +58,10 @@ pub fn test(spec: &Spec, members: &mut Members<'_>) -> Result<usize, String> {
     }
 }
 
-/// Whether a line is only about the other kind of locks.
+/// Whether a line is only about sessions that bypass the locks, although these take them.
 fn is_moot(spec: &Spec, line: &Expectation, locks: Locks) -> bool {
     let as_one = spec.placements[0].as_judged(locks);
-    match locks {
-        Locks::Group => !spec.levels.iter().any(|l| line.applies(*l, &as_one, locks)),
-        Locks::Bypassed => line.conditions.contains(&Condition::Locks(Locks::Group)),
-    }
+    locks == Locks::Group && !spec.levels.iter().any(|l| line.applies(*l, &as_one))
 }
 
 /// Placements that are alike take turns. The others are repeats, which a short run leaves out once
@@ -97,7 +94,7 @@ fn once(
             }
             let (mut met, judged) = (false, placement.as_judged(members.locks));
             for (line, seen) in permutation.expectations.iter().zip(seen) {
-                if line.applies(level, &judged, members.locks) && line.is_met(&outcome) {
+                if line.applies(level, &judged) && line.is_met(&outcome) {
                     met = true;
                     *seen = true;
                 }

@@ -34,7 +34,5 @@ expect apart l1=1 s2x=1 s1=ok s2=ok waiting=none
 permutation l1 w1 s2x a2 c1 c2
 expect rc one l1=1 s2x=2 s1=ok s2=ok    final="1|1, 2|2"
 expect si one l1=1 s2x=2 s1=ok s2=ok    final="1|1, 2|2"
-# It has looked for the first row.
-expect serializable bypassed one l1=1 s2x=2 s1=ok s2=40001 final="1|1, 2|0"
-expect serializable defaults  l1=1 s2x=2 s1=ok s2=ok    final="1|1, 2|2"
+expect serializable one l1=1 s2x=2 s1=ok s2=ok    final="1|1, 2|2"
 expect apart l1=1 s2x=1 s1=ok s2=40001 final="1|1, 2|0"

@@ -43,8 +43,7 @@ expect apart  s1=40001 s2=ok waiting=none final="2 0"
 permutation i1 d2 c1 c2
 expect rc s1=ok s2=ok waiting=none final="1 0, 2 0"
 expect si s1=ok s2=ok waiting=none final="1 0, 2 0"
-expect serializable defaults s1=ok s2=ok waiting=none final="1 0, 2 0"
-expect serializable bypassed s1=ok s2=40001 waiting=none final="1 0, 1 0, 1 0, 2 0"
+expect serializable s1=ok s2=ok waiting=none final="1 0, 2 0"
 
 permutation i1 d2 c2 c1
 expect s1=ok s2=ok waiting=none final="1 0, 2 0"

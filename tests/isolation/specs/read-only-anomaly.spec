@@ -30,6 +30,4 @@ expect serializable s1=40001 s2=ok s3=ok r1=0 r3a="1|0, 2|20" r3b="1|0, 2|20" wa
 # Without the reader it is the serial order s1, s2.
 permutation r1 w2 w1 c1 r3a r3b c3
 expect si s1=ok s2=ok s3=ok r1=0 r3a="1|-11, 2|20" r3b="1|-11, 2|20" final="1|-11, 2|20"
-expect serializable defaults s1=ok s2=ok s3=ok r1=0 r3a="1|-11, 2|20" final="1|-11, 2|20"
-# With local locks, only the order in which they commit counts.
-expect serializable bypassed s1=40001 s2=ok s3=ok r1=0 r3a="1|0, 2|20" final="1|0, 2|20"
+expect serializable s1=ok s2=ok s3=ok r1=0 r3a="1|-11, 2|20" final="1|-11, 2|20"

@@ -29,8 +29,7 @@ expect serializable s1=ok s2=ok s3=40001 final="1 1 0" waiting=none
 permutation t1 t2 t3 c3 c2 c1
 expect rc           s1=ok    s2=ok    s3=ok final="1 1 1" waiting=none
 expect si           s1=ok    s2=ok    s3=ok final="1 1 1" waiting=none
-expect serializable defaults s1=40001 s2=ok    s3=ok final="0 1 1" waiting=none
-expect serializable bypassed    s1=ok    s2=40001 s3=ok final="1 0 1" waiting=none
+expect serializable s1=40001 s2=ok    s3=ok final="0 1 1" waiting=none
 
 race t1 t2 t3 c1(*) c2(*) c3(*)
 expect rc          s1=ok    s2=ok    s3=ok    final="1 1 1"

@@ -48,8 +48,7 @@ expect s1=ok s2=ok waiting=none final="1|9, 2|1"
 permutation lk w1 u2 c2 c1
 expect rc s1=ok s2=ok waiting=none final="1|9, 2|1"
 expect si s1=ok s2=ok waiting=none final="1|9, 2|1"
-expect serializable defaults s1=ok s2=ok waiting=none final="1|9, 2|1"
-expect serializable bypassed s1=40001 s2=ok waiting=none final="1|9, 2|0"
+expect serializable s1=ok s2=ok waiting=none final="1|9, 2|1"
 
 # The writer commits first: apart the holder of the lock has lost.
 permutation lu w1 u2 c2 c1

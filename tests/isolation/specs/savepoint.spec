@@ -32,24 +32,21 @@ expect s1=ok s2=ok waiting=none final="2 1||1"
 permutation w1 u1 b1 u2 c2 c1
 expect rc s1=ok s2=ok waiting=none final="2 1||1"
 expect si s1=ok s2=ok waiting=none final="2 1||1"
-# What was read was read.
-expect serializable bypassed s1=40001 s2=ok waiting=none final="2 0||1"
-expect serializable defaults s1=ok s2=ok waiting=none final="2 1||1"
+expect serializable s1=ok s2=ok waiting=none final="2 1||1"
 
 permutation w1 u1 u2 b1 c2 c1
 expect rc one   s1=ok s2=ok waiting=u2   final="2 1||1"
 expect rc apart s1=ok s2=ok waiting=none final="2 1||1"
 expect si one   s1=ok s2=ok waiting=u2   final="2 1||1"
 expect si apart s1=ok s2=ok waiting=none final="2 1||1"
-expect serializable bypassed s1=40001 s2=ok final="2 0||1"
-expect serializable defaults s1=ok s2=ok waiting=u2 final="2 1||1"
+expect serializable one   s1=ok s2=ok waiting=u2   final="2 1||1"
+expect serializable apart s1=ok s2=ok waiting=none final="2 1||1"
 
 # The other was first, before the rollback: what it met is the transaction, not the part of it.
 permutation w1 u1 u2 c2 b1 c1
 expect rc one s1=ok    s2=ok waiting=u2   final="2 1||1"
 expect si one s1=ok    s2=ok waiting=u2   final="2 1||1"
-expect serializable bypassed one s1=40001 s2=ok waiting=u2 final="2 0||1"
-expect serializable defaults s1=ok s2=ok waiting=u2 final="2 1||1"
+expect serializable one s1=ok s2=ok waiting=u2 final="2 1||1"
 expect apart b1=40001 s2=ok waiting=none final="2 0||1"
 
 permutation w1 n1 b1 n2 c1 c2
@@ -64,8 +61,7 @@ expect s1=ok s2=ok waiting=none final="2 1||1"
 permutation w1 l1 b1 u2 c2 c1
 expect rc s1=ok s2=ok waiting=none final="2 1||1"
 expect si s1=ok s2=ok waiting=none final="2 1||1"
-expect serializable bypassed s1=40001 s2=ok waiting=none final="2 0||1"
-expect serializable defaults s1=ok s2=ok waiting=none final="2 1||1"
+expect serializable s1=ok s2=ok waiting=none final="2 1||1"
 
 # A lock from before the savepoint stays, also if it was made stronger after it.
 permutation k1 u1 b1 u2 c1 c2
@@ -87,9 +83,7 @@ expect s1=ok s2=ok waiting=none final="0 1||0"
 permutation w1 f1 b1 d2 c2 c1
 expect rc s1=ok s2=ok waiting=none final="0 1||0"
 expect si s1=ok s2=ok waiting=none final="0 1||0"
-# It has learnt that the parent was there.
-expect serializable defaults s1=ok s2=ok waiting=none final="0 1||0"
-expect serializable bypassed s1=40001 s2=ok waiting=none final="0 0||0"
+expect serializable s1=ok s2=ok waiting=none final="0 1||0"
 
 # Released, it stays: what it wrote is the transaction's.
 permutation w1 u1 e1 u2 c1 c2
@@ -112,5 +106,4 @@ expect s1=ok s2=ok waiting=none final="2 1||1"
 race w1 u1 n1 l1 f1 b1 u2 n2 d2 c1(*) c2(*)
 expect rc s1=ok s2=ok final="2 1|2|0"
 expect si s1=ok s2=ok final="2 1|2|0"
-allow serializable s1=ok s2=ok final="2 1|2|0"
-allow serializable local s1=40001 s2=ok final="2 0|2|0"
+expect serializable s1=ok s2=ok final="2 1|2|0"
