@@ -137,7 +137,7 @@ fn a_statement_on_rows_takes_one_round_trip() {
             ),
             (
                 "BEGIN; SET LOCAL replication_row_locks = commit; UPDATE users SET seen = 2; UPDATE kv SET v = 2; COMMIT",
-                3,
+                2,
             ),
         ],
     );
