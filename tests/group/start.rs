@@ -511,10 +511,16 @@ fn status_names_what_is_local_until_it_is_declared_and_what_it_cannot_enter() {
     };
     assert_eq!(local(), [""; 0]);
     group.execute(1, "CREATE DATABASE later");
-    group.execute(1, "CREATE UNLOGGED TABLE cache ()");
+    group.execute(1, "CREATE UNLOGGED TABLE shared ()");
+    assert_eq!(local(), [""; 0]);
+    group.execute(1, "ALTER DATABASE earlier RESET pgr.local");
+    group.execute(
+        1,
+        "SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE cache ()",
+    );
     let unlogged = "unlogged table public.cache in database app";
-    assert_eq!(local(), [unlogged, "database \"later\""]);
-    group.execute(1, "ALTER DATABASE later SET pgr.local = on");
+    assert_eq!(local(), [unlogged, "database \"earlier\""]);
+    group.execute(1, "ALTER DATABASE earlier SET pgr.local = on");
     group.execute(
         1,
         "ALTER DATABASE app SET replication_unlogged_tables = local",

@@ -173,7 +173,6 @@ fn seeds_with_group_locks() {
         "enclosed refusal",
         "enclosed locks left open",
         "enclosed locks of a former home",
-        "enclosed locks across a change of the leader",
         "lagging",
         "late",
         "stuck frame",
@@ -190,6 +189,18 @@ fn seeds_with_group_locks() {
     for what in wanted.into_iter().filter(|_| count >= 100) {
         assert!(sum.locks.contains_key(what), "no seed has \"{what}\"");
     }
+}
+
+#[test]
+fn the_leader_changes_while_enclosed_locks_are_on_their_way() {
+    let has_it = |seed: &u64| {
+        let summary = run(*seed, Kind::GroupLocks, Plant::None);
+        let counts = summary.unwrap_or_else(|why| panic!("{seed}: {why}")).locks;
+        counts.contains_key("enclosed locks across a change of the leader")
+    };
+    // That is rare, so the search begins at a seed that has had it before.
+    let seed = (167..1000).find(has_it).expect("a seed has that");
+    println!("seed {seed}");
 }
 
 #[test]
