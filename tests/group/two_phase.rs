@@ -1,4 +1,4 @@
-//! PREPARE TRANSACTION with local locks, and beside what only one member has.
+//! PREPARE TRANSACTION with bypassed locks, and beside what only one member has.
 //! `one_server/two_phase.rs` has the defaults.
 
 use local_group::server::{StopMode, wait_for};
@@ -276,7 +276,7 @@ fn what_is_not_replicated_is_prepared_as_ever() {
     assert_eq!(group.assert_identical(), 10 + LARGE_OBJECT_ROWS);
 }
 
-/// With local locks, the session that changes the schema does not wait for the prepared one.
+/// Without locks, the session that changes the schema does not wait for the prepared one.
 #[test]
 fn a_question_about_unlogged_rows_does_not_wait_for_a_prepared_transaction() {
     let mut options = support::optimists(2);

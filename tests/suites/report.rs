@@ -102,7 +102,7 @@ pub fn print(
     sum.failures.reverse();
     print!("{}{}", sum.skips, sum.failures.concat());
     println!(
-        "tests of groups: {} with the defaults, {} with local locks, one database, or tables from before the start",
+        "tests of groups: {} with the defaults, {} with bypassed locks, one database, or tables from before the start",
         sum.with_defaults, sum.with_others
     );
     println!("logs and record: {}", record.folder.display());
