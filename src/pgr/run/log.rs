@@ -25,9 +25,8 @@ pub fn say(text: &str) {
 /// Writes a line about an event. Its time comes last, because programs match its beginning.
 pub fn tell(text: &str) {
     *LAST.lock().unwrap_or_else(PoisonError::into_inner) = Some((text.into(), Instant::now()));
-    let now = time::OffsetDateTime::now_utc();
-    let (date, (hour, minute, second, milli)) = (now.date(), now.to_hms_milli());
-    let line = format!("pgr: {text} [{date} {hour:02}:{minute:02}:{second:02}.{milli:03} UTC]\n");
+    let now = jiff::Timestamp::now().strftime("%F %T%.3f");
+    let line = format!("pgr: {text} [{now} UTC]\n");
     // One write, because the server shares the stream. The member outlives a lost log.
     let _ = std::io::stderr().write_all(line.as_bytes());
     notify(&format!("STATUS={}", text.replace('\n', " ")));

@@ -1,16 +1,15 @@
 //! Times and durations as users and `pg_waldump` write them.
 
+use jiff::Timestamp;
+use jiff::civil::Time;
 use std::fmt;
 use std::str::FromStr;
-use std::time::{SystemTime, UNIX_EPOCH};
-use time::{Date, Month, OffsetDateTime, Time, UtcOffset};
 
 const MICROS: i64 = 1_000_000;
 
 /// Seconds since 1970.
 pub fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_secs().cast_signed())
+    Timestamp::now().as_second()
 }
 
 /// Microseconds since 1970.
@@ -21,22 +20,6 @@ impl Moment {
     pub fn of_seconds(seconds: i64) -> Moment {
         Moment(seconds.saturating_mul(MICROS))
     }
-
-    fn parse(text: &str) -> Option<Moment> {
-        let text = text.to_ascii_uppercase();
-        let (date, rest) = text.split_once([' ', 'T'])?;
-        let rest = rest.trim_start();
-        let (clock, zone) = rest.split_at(rest.find([' ', '+', '-', 'Z', 'U'])?);
-        let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-        let [year, month, day] = numbers(date, '-', 3)?;
-        let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
-        let date = Date::from_calendar_date(year.into(), month, day.try_into().ok()?).ok()?;
-        let fraction = format!("{fraction:0<6}");
-        let micros = is_digits(&fraction).then(|| fraction[..6].parse().ok())??;
-        let clock = time_of_day(clock)?.replace_microsecond(micros).ok()?;
-        let moment = OffsetDateTime::new_in_offset(date, clock, offset(zone.trim())?);
-        Some(Moment(moment.unix_timestamp() * MICROS + i64::from(micros)))
-    }
 }
 
 /// A zone is required, because machines and their operators seldom have the same.
@@ -44,20 +27,22 @@ impl FromStr for Moment {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Moment, Self::Err> {
-        Moment::parse(text).ok_or("a time looks like 2027-01-31 14:05:00+01, with its zone")
+        // Without its minutes, "14-05" would be an hour and a zone.
+        let text = Some(respelled(text)).filter(|text| text.get(13..14) == Some(":"));
+        let time = text.and_then(|text| text.parse::<Timestamp>().ok());
+        let time = time.ok_or("a time looks like 2027-01-31 14:05:00+01, with its zone")?;
+        Ok(Moment(time.as_microsecond()))
     }
 }
 
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = OffsetDateTime::from_unix_timestamp(self.0.div_euclid(MICROS))
-            .unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        let (hour, minute, second) = at.to_hms();
-        write!(f, "{} {hour:02}:{minute:02}:{second:02}", at.date())?;
-        match self.0.rem_euclid(MICROS) {
-            0 => f.write_str("+00"),
-            micros => write!(f, ".{micros:06}+00"),
-        }
+        let format = match self.0 % MICROS {
+            0 => "%F %T+00",
+            _ => "%F %T%.6f+00",
+        };
+        let time = Timestamp::from_microsecond(self.0).unwrap_or_default();
+        time.strftime(format).fmt(f)
     }
 }
 
@@ -68,8 +53,9 @@ impl FromStr for TimeOfDay {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<TimeOfDay, Self::Err> {
-        let time = time_of_day(text).ok_or("a time of day looks like 02:30, and is in UTC")?;
-        Ok(TimeOfDay((time - Time::MIDNIGHT).whole_seconds()))
+        let time = Time::strptime("%R", text).or_else(|_| Time::strptime("%T", text));
+        let time = time.map_err(|_| "a time of day looks like 02:30, and is in UTC")?;
+        Ok(TimeOfDay(time.duration_since(Time::midnight()).as_secs()))
     }
 }
 
@@ -92,37 +78,20 @@ impl FromStr for Seconds {
     }
 }
 
-fn is_digits(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_digit())
-}
-
-/// From `least` to three numbers. Those that are missing are 0.
-fn numbers(text: &str, separator: char, least: usize) -> Option<[u16; 3]> {
-    let (parts, mut all) = (Vec::from_iter(text.split(separator)), [0; 3]);
-    for (place, part) in all.iter_mut().zip(&parts) {
-        *place = is_digits(part).then(|| part.parse().ok())??;
+/// Spells a time as RFC 9557 does. That has no name for UTC, no space before a zone, and no number
+/// of one digit.
+fn respelled(text: &str) -> String {
+    let text = Vec::from_iter(text.trim().to_ascii_uppercase().chars());
+    let mut out = String::new();
+    for run in text.chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()) {
+        match String::from_iter(run).trim() {
+            "" => out.push('T'),
+            "UTC" => out.push('Z'),
+            digit if matches!(run, ['0'..='9']) && !out.ends_with('.') => out.extend(["0", digit]),
+            other => out.push_str(other),
+        }
     }
-    (least..=3).contains(&parts.len()).then_some(all)
-}
-
-fn time_of_day(text: &str) -> Option<Time> {
-    let [hour, minute, second] = numbers(text, ':', 2)?.map(|part| u8::try_from(part).ok());
-    Time::from_hms(hour?, minute?, second?).ok()
-}
-
-fn offset(zone: &str) -> Option<UtcOffset> {
-    let (sign, rest) = match zone.split_at_checked(1)? {
-        _ if matches!(zone, "Z" | "UTC") => return Some(UtcOffset::UTC),
-        ("+", rest) => (1, rest),
-        ("-", rest) => (-1, rest),
-        _ => return None,
-    };
-    let [hours, minutes, seconds] = match numbers(rest, ':', 1)? {
-        [both, ..] if rest.len() == 4 && is_digits(rest) => [both / 100, both % 100, 0],
-        parts => parts,
-    }
-    .map(|part| i8::try_from(part).ok().map(|part| sign * part));
-    UtcOffset::from_hms(hours?, minutes?, seconds?).ok()
+    out
 }
 
 #[cfg(test)]
@@ -146,9 +115,14 @@ mod tests {
             shown("2028-03-01 0:30+1"),
             Ok("2028-02-29 23:30:00+00".into())
         );
+        assert_eq!(
+            shown("2027-1-5 13:05:00.5 utc"),
+            Ok("2027-01-05 13:05:00.500000+00".into())
+        );
         for text in [
             "2027-01-31 13:05:00",
             "2027-01-31",
+            "2027-01-31 13-05",
             "2027-02-29 13:05+00",
             "2027-01-31 13:05 CET",
             "2027-01-31 13:05 UTC+1",
@@ -156,6 +130,13 @@ mod tests {
         ] {
             assert!(shown(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_time_of_day_has_no_zone() {
+        let seconds = |text: &str| text.parse::<TimeOfDay>().ok().map(|time| time.0);
+        assert_eq!(["2:30", "02:30:05"].map(seconds), [Some(9000), Some(9005)]);
+        assert_eq!(["2", "24:00", "02:30+01"].map(seconds), [None; 3]);
     }
 
     #[test]
