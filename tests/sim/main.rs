@@ -449,7 +449,7 @@ fn plants_in_locks_are_caught() {
         (Plant::EndsUnmarked, "without a rival", 37),
         (Plant::GivesNoNotice, "without a rival", 594),
         (Plant::GrantsAllEnclosed, "lost update", 4),
-        (Plant::TrustsFormerHome, "lost update", 1),
+        (Plant::TrustsFormerHome, "does not see", 145),
     ] {
         // A plant may first show by another symptom.
         let shows = |seed: &u64| {

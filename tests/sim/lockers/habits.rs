@@ -18,6 +18,8 @@ pub struct Habits {
     pub cancelling: u64,
     /// Requests that ask for the home of their relation.
     pub fetching: u64,
+    /// Whether only the sequence is asked for in that way, so that the table stays with the leader.
+    pub leaves_table: bool,
     /// Statements that draw a value of the sequence, in place of a transaction.
     pub drawing: u64,
     /// The values that the home of the sequence gets at a time.
@@ -91,17 +93,25 @@ impl Habits {
                 guessing: 1000,
                 ..any
             },
-            Plant::IgnoresOldMembers | Plant::GrantsAllEnclosed | Plant::TrustsFormerHome => {
-                Habits {
-                    optimism: 500,
-                    elects: false,
-                    borrowing: 0,
-                    drawing: 0,
-                    fetching: 100,
-                    dawdling: any.dawdling.min(900),
-                    ..any
-                }
-            }
+            Plant::IgnoresOldMembers | Plant::GrantsAllEnclosed => Habits {
+                optimism: 500,
+                elects: false,
+                borrowing: 0,
+                drawing: 0,
+                fetching: 100,
+                dawdling: any.dawdling.min(900),
+                ..any
+            },
+            Plant::TrustsFormerHome => Habits {
+                optimism: 500,
+                fetching: 1000,
+                leaves_table: true,
+                has_faults,
+                stock: 8,
+                guessing: 0,
+                borrowing: 0,
+                ..Habits::brisk(rng)
+            },
             _ => any,
         }
     }
@@ -131,6 +141,7 @@ impl Habits {
             dawdling: rng.pick(&[0, 500, 900, 995]),
             cancelling: rng.pick(&[0, 0, 20]),
             fetching: rng.pick(&[0, 100]),
+            leaves_table: false,
             drawing: rng.pick(&[250, 250, 250, 950]),
             stock: rng.pick(&[8, 8, 500]),
             guessing: rng.pick(&[0, 300, 1000]),

@@ -248,7 +248,7 @@ impl Session {
                     }
                 }
                 Message::Question(_, Question::Acquire { request, fetches }) => {
-                    *fetches |= c.rng.per_mille(c.habits.fetching);
+                    *fetches |= c.rng.per_mille(c.habits.fetching) && !c.habits.leaves_table;
                     let first = Some(request.locks[0]);
                     (asks, whole) = (true, first.filter(|lock| lock.mode == Mode::Whole));
                 }
@@ -259,7 +259,7 @@ impl Session {
                     *fetches |= c.rng.per_mille(c.habits.fetching);
                 }
                 Message::Ahead(_, _, fetches) => {
-                    let more = c.rng.per_mille(c.habits.fetching);
+                    let more = c.rng.per_mille(c.habits.fetching) && !c.habits.leaves_table;
                     (asks, *fetches) = (true, fetches.or(more.then_some(Space(TABLE, 0))));
                 }
                 _ => {}
