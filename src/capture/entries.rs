@@ -7,15 +7,17 @@
 //! writer makes it alone.
 
 use super::evaluate::Evaluated;
-use super::relation::{EntrySource, Inverted, Order, Relation, Sorted};
+use super::relation::{EntrySource, Inverted, Relation, Sorted};
 use super::transaction::{self, KeyUse};
 use super::{serializable, table_lock};
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::HashProc;
+use crate::pg::search;
 use crate::pg::{heap, shmem, sys, tuple};
 use pgr_core::bounds;
 use pgr_core::row::layout::Span;
 use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
+use pgr_core::writeset::narrowing::Order;
 use pgr_core::writeset::range::{Bucket, ENTRY};
 use pgr_core::writeset::read_set::Detail;
 use pgr_core::writeset::table_mode::{COMER, UNNAMED, UNRANGED};
@@ -216,7 +218,7 @@ impl<'a> Namer<'a> {
                 buckets.try_for_each(|bucket| self.key(bucket.key(self.bucket)))?;
             }
             Some(Order::Bytes(kind)) if self.detail == Detail::All => {
-                let path = kind.alphabet().path(kind.bytes(value)?);
+                let path = kind.alphabet().path(&search::sort_bytes(kind, value)?);
                 trie::prefixes(self.bucket, &path).try_for_each(|key| self.key(key))?;
             }
             _ => {}

@@ -35,7 +35,9 @@ pub fn begin(imported: bool) -> Result<bool> {
         serializable::join_leader();
         return Ok(true);
     }
-    let snapshot = match (transaction::is_read_only(), imported) {
+    // The end of a subtransaction can take READ ONLY back.
+    let stays_read_only = transaction::is_read_only() && transaction::current_subtransaction() == 1;
+    let snapshot = match (stays_read_only, imported) {
         (true, _) => Snapshot::ReadOnly,
         (false, true) => Snapshot::Imported,
         (false, false) => Snapshot::Tracked,

@@ -7,14 +7,14 @@ use crate::pg::heap::{self, Context};
 use crate::pg::index::{self, Definition, Info};
 use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::relation::{self, Column, Handle, HashProc};
-use crate::pg::search::{BytesType, GinColumn};
+use crate::pg::search::GinColumn;
 use crate::pg::{extensions, guess, local, rebuild, roles, search, sys, tuple};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::row::image::{self, Values};
 use pgr_core::row::layout::{Attr, Attrs, Span};
 use pgr_core::session::savepoints::KeyStamp;
 use pgr_core::writeset::hash::{Digest, KeyHash, NULL_VALUE, VALUE_SEED, What};
-use pgr_core::writeset::range::Image;
+use pgr_core::writeset::narrowing::Order;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;
@@ -155,15 +155,6 @@ pub struct Sorted {
     /// How many leading columns can form a key. In a unique index it is one column less than all,
     /// because complete entries have keys of their own.
     pub prefix: usize,
-}
-
-/// How a column of a B-tree is sorted.
-#[derive(Clone, Copy)]
-pub enum Order {
-    /// Like these integers.
-    Integers(Image),
-    /// Like the bytes of this type.
-    Bytes(BytesType),
 }
 
 /// A column of a GIN index.
@@ -682,10 +673,7 @@ fn add_index(
     let prefix = keys.len() - usize::from(form.indisunique);
     // Reads of catalogs are not certified.
     let is_searched = rel.kind == Kind::Replicated;
-    let order = |i| match search::integers(index, i) {
-        Some(image) => Ok(Some(Order::Integers(image))),
-        None => Ok(BytesType::of(index, i)?.map(Order::Bytes)),
-    };
+    let order = |i| search::order(index, i);
     let orders = (0..keys.len()).filter(|_| is_searched).map(order);
     let orders = orders.collect::<Result<Vec<_>>>()?;
     if is_searched && (prefix > 0 || orders.iter().any(Option::is_some)) {

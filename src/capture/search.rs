@@ -1,15 +1,16 @@
 //! Turns a search in an index into the keys of everything that it could find.
 
-use super::relation::{EntrySource, Order, Relation};
+use super::relation::{EntrySource, Relation};
 use crate::pg::guard::Result;
 use crate::pg::heap;
 use crate::pg::relation::{self as pg_relation, Handle, HashProc};
-use crate::pg::search::{self as pg_search, BytesType, ScanConditions, ScanKeys, Searched};
+use crate::pg::search::{self as pg_search, ScanConditions, ScanKeys, Searched};
 use crate::pg::sys;
 use pgr_core::bounds;
 use pgr_core::changeset::LockMode;
 use pgr_core::row::layout::Span;
 use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
+use pgr_core::writeset::narrowing::{BytesType, Order};
 use pgr_core::writeset::range::{Bucket, Image};
 use pgr_core::writeset::read_set::Detail;
 use pgr_core::writeset::trie::PathRange;
@@ -66,7 +67,7 @@ impl Window {
                 (Values::Integers(*image, low, high), search.range.is_some())
             }
             Some(Some(Order::Bytes(kind))) => {
-                let range = kind.range(index, column, keys)?;
+                let range = pg_search::path_range(*kind, index, column, keys)?;
                 let is_bounded = range.is_some();
                 (Values::Paths(*kind, range.unwrap_or_default()), is_bounded)
             }
@@ -129,9 +130,13 @@ impl Window {
             Values::Integers(image, _, high) if rises => *high = image.of(value),
             Values::Integers(image, low, _) => *low = image.of(value),
             Values::Paths(kind, range) if rises => {
-                range.end_at(kind.alphabet(), kind.bytes(value)?, false);
+                range.end_at(
+                    kind.alphabet(),
+                    &pg_search::sort_bytes(*kind, value)?,
+                    false,
+                );
             }
-            Values::Paths(kind, range) => range.begin_at(kind.bytes(value)?),
+            Values::Paths(kind, range) => range.begin_at(&pg_search::sort_bytes(*kind, value)?),
         }
         Ok(Some(passed))
     }
@@ -215,7 +220,7 @@ fn by_values(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> Re
     let mut listed = columns.clone();
     if !list.is_empty() {
         listed.push(Searched {
-            values: &list,
+            values: list.into(),
             hash: None,
         });
     }
@@ -272,7 +277,7 @@ fn combined(
             return Ok(None);
         }
         let mut longer = Vec::with_capacity(keys.len() * column.values.len());
-        for value in column.values {
+        for value in &*column.values {
             let hash = column.hash.unwrap_or(*hash);
             let value = heap::hash(hash, *collation, *value, VALUE_SEED)?;
             longer.extend(keys.iter().map(|key| key.add(value)));

@@ -127,7 +127,9 @@ pub fn raise_snapshot(high: Gid) {
 
 /// Notes that no late writer can be in the way of the transaction's snapshot.
 pub fn set_safe(snapshot: SnapshotBounds) {
-    state::with(|t| (t.bounds, t.duty) = (snapshot, Duty::Done));
+    state::with(|t| t.bounds = snapshot);
+    begin_reads(None);
+    state::with(|t| t.duty = Duty::Done);
     publish();
 }
 

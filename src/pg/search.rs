@@ -1,13 +1,14 @@
 //! The values that an index scan searches for.
 
 use super::guard::{self, Result};
-use super::relation::{Handle, HashProc};
+use super::relation::{self, Handle, HashProc};
 use super::sys;
-use pgr_core::writeset::range::Image;
-use pgr_core::writeset::trie::{Alphabet, PathRange};
+use pgr_core::writeset::narrowing::{
+    self, Allowed, Bound, BytesType, Collation, Condition, IndexColumn, Operand, Order,
+};
+use pgr_core::writeset::trie::PathRange;
+use std::borrow::Cow;
 use std::ffi::c_int;
-
-const COLUMNS_MAX: usize = sys::INDEX_MAX_KEYS as usize;
 
 /// Whether the row at `tid`, to which an index points, is newer than the transaction's snapshot. A
 /// row of the transaction itself doesn't count.
@@ -42,14 +43,37 @@ impl ScanKeys {
             n => unsafe { std::slice::from_raw_parts(self.first, n as usize) },
         }
     }
+
+    /// Those of a column, which counts from 0.
+    fn of(&self, column: usize) -> impl Iterator<Item = &sys::ScanKeyData> + Clone {
+        (self.all().iter()).filter(move |key| key.sk_attno as usize == column + 1)
+    }
+
+    fn conditions(
+        &self,
+        number: usize,
+        column: &IndexColumn,
+    ) -> impl Iterator<Item = Condition> + Clone {
+        const NULL_ARRAY: u32 = sys::SK_ISNULL | sys::SK_SEARCHARRAY;
+        self.of(number).map(|key| Condition {
+            strategy: key.sk_strategy,
+            other_type: Some(key.sk_subtype).filter(|oid| ![0, column.input_type].contains(oid)),
+            operand: match key.sk_flags as u32 {
+                0 => Operand::Value(key.sk_argument),
+                sys::SK_SEARCHARRAY => Operand::Array(key.sk_argument),
+                sys::SK_ISNULL | NULL_ARRAY => Operand::Null,
+                _ => Operand::Other,
+            },
+        })
+    }
 }
 
 /// The values that a search allows in one column. They lie in the memory context that was current
 /// when the search was examined.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Searched<'a> {
     /// The allowed values, none of which is null.
-    pub values: &'a [sys::Datum],
+    pub values: Cow<'a, [sys::Datum]>,
     /// Hash function of the values, if their type differs from the column's.
     pub hash: Option<HashProc>,
 }
@@ -60,48 +84,75 @@ pub struct ScanConditions<'a> {
     /// Allowed values of the leading columns that are compared for equality.
     pub columns: Vec<Searched<'a>>,
     /// Range of the next column as integers, both ends included. `None` if it has no bounds, or is
-    /// not sorted by [`integers`].
+    /// not sorted by integers.
     pub range: Option<(i64, i64)>,
 }
 
-/// The integers by which a column of an index is sorted. `None` if it is sorted by something else.
-#[must_use]
-pub fn integers(index: Handle, column: usize) -> Option<Image> {
-    // SAFETY: an open index and one of its key columns; never raises.
-    Image::from_bytes(unsafe { sys::pgr_shim_index_integer(index.raw(), column as c_int) })
+/// A key column of an index, and the type of its entries.
+fn describe(index: Handle, column: usize) -> Result<(IndexColumn, u32)> {
+    // SAFETY: an open index and one of its key columns.
+    let found = guard::call(sys::PgrIndexColumn::default(), |out, e| unsafe {
+        sys::pgr_shim_index_column(index.raw(), column as c_int, out, e)
+    })?;
+    let column = IndexColumn {
+        method: found.method,
+        family: found.family,
+        input_type: found.input_type,
+        equal: Some(found.equal).filter(|strategy| *strategy != 0),
+        collation: match (found.is_deterministic, found.is_bytewise) {
+            (true, true) => Collation::Bytewise,
+            (true, false) => Collation::Deterministic,
+            (false, _) => Collation::Nondeterministic,
+        },
+    };
+    Ok((column, found.stored_type))
+}
+
+/// How a key column of an index is sorted, if ranges of it can have keys.
+pub fn order(index: Handle, column: usize) -> Result<Option<Order>> {
+    Ok(describe(index, column)?.0.order())
 }
 
 /// Examines what an index scan searches for. The result lies in the current memory context. `None`
 /// if the scan can't find anything, because it compares with null or with values out of range.
 pub fn searched<'a>(index: Handle, keys: ScanKeys) -> Result<Option<ScanConditions<'a>>> {
-    let mut out = [NO_VALUES; COLUMNS_MAX];
-    let mut range = sys::PgrRange::default();
-    let (mut count, mut nothing) = (0, false);
-    // SAFETY: an open index has at most INDEX_MAX_KEYS columns, for which there is room. `ScanKeys`
-    // guarantees the keys.
-    guard::call0(|e| unsafe {
-        sys::pgr_shim_index_search_values(
-            index.raw(),
-            keys.first.cast_mut(),
-            keys.n,
-            out.as_mut_ptr(),
-            &raw mut count,
-            &raw mut range,
-            &raw mut nothing,
-            e,
-        )
-    })?;
-    if nothing {
-        return Ok(None);
+    let (mut columns, mut range) = (Vec::new(), None);
+    for number in 0..relation::index_form(index).indnkeyatts as usize {
+        let (column, _) = describe(index, number)?;
+        let (values, other_type) = match column.allowed(keys.conditions(number, &column)) {
+            Allowed::Nothing => return Ok(None),
+            Allowed::Equal(Operand::Value(value), other) => (Cow::Owned(vec![value]), other),
+            Allowed::Equal(Operand::Array(array), other) => (elements(array)?.into(), other),
+            Allowed::Range(low, high) => {
+                range = Some((low, high));
+                break;
+            }
+            Allowed::Equal(..) | Allowed::Any => break,
+        };
+        if values.is_empty() {
+            return Ok(None);
+        }
+        let hash = other_type.map(hash_of).transpose()?;
+        columns.push(Searched { values, hash });
     }
-    let column = |s: &sys::PgrSearched| Searched {
-        values: values(s),
-        hash: (!s.hash.is_null()).then_some(HashProc(s.hash)),
-    };
-    Ok(Some(ScanConditions {
-        columns: out[..count as usize].iter().map(column).collect(),
-        range: range.bounded.then_some((range.low, range.high)),
-    }))
+    Ok(Some(ScanConditions { columns, range }))
+}
+
+/// The elements of an array that are not null, in the current memory context.
+fn elements<'a>(array: sys::Datum) -> Result<&'a [sys::Datum]> {
+    // SAFETY: the argument of a scan key that has an array.
+    let found = guard::call(NO_VALUES, |out, e| unsafe {
+        sys::pgr_shim_array_values(array, out, e)
+    })?;
+    Ok(values(&found))
+}
+
+fn hash_of(built_in_type: u32) -> Result<HashProc> {
+    // SAFETY: a place for the answer, which the cache of types keeps for good.
+    guard::call(std::ptr::null_mut(), |out, e| unsafe {
+        sys::pgr_shim_type_hash(built_in_type, out, e)
+    })
+    .map(HashProc)
 }
 
 /// Whether the indexes or constraints of a table have changed since the transaction's snapshot.
@@ -132,62 +183,49 @@ pub fn layout(index: Handle, column: usize) -> Layout {
     }
 }
 
-/// The type of an index column that is sorted like strings of bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct BytesType(u32);
-
-impl BytesType {
-    /// That of a key column. `None` if it is sorted otherwise.
-    pub fn of(index: Handle, column: usize) -> Result<Option<BytesType>> {
-        // SAFETY: an open index and one of its key columns.
-        let oid = guard::call(0, |out, e| unsafe {
-            sys::pgr_shim_index_bytes_type(index.raw(), column as c_int, out, e)
-        })?;
-        Ok((oid != 0).then_some(BytesType(oid)))
-    }
-
-    /// What kind of strings these are.
-    #[must_use]
-    pub fn alphabet(self) -> Alphabet {
-        match self.0 {
-            sys::TEXTOID => Alphabet::Text,
-            _ => Alphabet::Fixed,
-        }
-    }
-
-    /// The bytes of a value. They lie where the value does, or in the current memory context.
-    pub fn bytes<'a>(self, value: sys::Datum) -> Result<&'a [u8]> {
-        let (mut bytes, mut length) = (std::ptr::null(), 0);
+/// The bytes by which a value is sorted. They may lie where the value does, or in the current
+/// memory context.
+pub fn sort_bytes<'a>(of_type: BytesType, value: sys::Datum) -> Result<Cow<'a, [u8]>> {
+    const UUID_BYTES: usize = 16;
+    let (mut bytes, mut length) = (value as *const std::ffi::c_void, UUID_BYTES);
+    match of_type {
+        BytesType::Uuid => {}
         // SAFETY: a value of this type.
-        guard::call0(|e| unsafe {
-            sys::pgr_shim_sort_bytes(self.0, value, &raw mut bytes, &raw mut length, e)
-        })?;
-        // SAFETY: the shim has found so many bytes.
-        Ok(unsafe { std::slice::from_raw_parts(bytes.cast(), length) })
-    }
-
-    /// The range that scan keys allow in a column of this type. `None` if they have no bound.
-    pub fn range(self, index: Handle, column: usize, keys: ScanKeys) -> Result<Option<PathRange>> {
-        let mut range = None;
-        for key in keys.all() {
-            // SAFETY: an open index and one of its key columns; never raises.
-            let strategy =
-                unsafe { sys::pgr_shim_bound_strategy(index.raw(), column as c_int, key) };
-            match strategy as u32 {
-                strategy @ (sys::BTLessStrategyNumber | sys::BTLessEqualStrategyNumber) => {
-                    let is_excluded = strategy == sys::BTLessStrategyNumber;
-                    let range: &mut PathRange = range.get_or_insert_default();
-                    range.end_at(self.alphabet(), self.bytes(key.sk_argument)?, is_excluded);
-                }
-                sys::BTGreaterStrategyNumber | sys::BTGreaterEqualStrategyNumber => {
-                    let range: &mut PathRange = range.get_or_insert_default();
-                    range.begin_at(self.bytes(key.sk_argument)?);
-                }
-                _ => {}
-            }
+        BytesType::Text => guard::call0(|e| unsafe {
+            sys::pgr_shim_text_bytes(value, &raw mut bytes, &raw mut length, e)
+        })?,
+        BytesType::Numeric => {
+            // SAFETY: a value of this type.
+            let number = guard::call(0.0, |out, e| unsafe {
+                sys::pgr_shim_numeric_float(value, out, e)
+            })?;
+            return Ok(narrowing::numeric_bytes(number).to_vec().into());
         }
-        Ok(range)
     }
+    // SAFETY: a UUID is a pointer to its bytes, and the shim has found those of a text.
+    Ok(unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), length) }.into())
+}
+
+/// The range that scan keys allow in a column that is sorted by bytes. `None` if they have no
+/// bound.
+pub fn path_range(
+    of_type: BytesType,
+    index: Handle,
+    number: usize,
+    keys: ScanKeys,
+) -> Result<Option<PathRange>> {
+    let (column, _) = describe(index, number)?;
+    let mut range = None;
+    for (bound, value) in keys.conditions(number, &column).filter_map(|c| c.bound()) {
+        let (range, bytes): (&mut PathRange, _) =
+            (range.get_or_insert_default(), sort_bytes(of_type, value)?);
+        match bound {
+            Bound::Lowest => range.begin_at(&bytes),
+            Bound::Highest => range.end_at(of_type.alphabet(), &bytes, false),
+            Bound::Above => range.end_at(of_type.alphabet(), &bytes, true),
+        }
+    }
+    Ok(range)
 }
 
 /// A column of a GIN index whose entries have hashes.
@@ -195,18 +233,26 @@ impl BytesType {
 pub struct GinColumn {
     /// Its number in the index, from 0.
     pub number: usize,
+    column: IndexColumn,
     functions: sys::PgrGinColumn,
 }
 
 impl GinColumn {
     /// `None` if this key column of an index is no such column.
     pub fn of(index: Handle, number: usize) -> Result<Option<GinColumn>> {
-        let mut functions = sys::PgrGinColumn::default();
-        // SAFETY: an open index and one of its key columns.
-        let is_known = guard::call(false, |out, e| unsafe {
-            sys::pgr_shim_gin_column(index.raw(), number as c_int, &raw mut functions, out, e)
+        let (column, entry_type) = describe(index, number)?;
+        if !column.hashes_entries(entry_type) {
+            return Ok(None);
+        }
+        // SAFETY: an open GIN index and one of its key columns.
+        let functions = guard::call(sys::PgrGinColumn::default(), |out, e| unsafe {
+            sys::pgr_shim_gin_column(index.raw(), number as c_int, out, e)
         })?;
-        Ok(is_known.then_some(GinColumn { number, functions }))
+        Ok(Some(GinColumn {
+            number,
+            column,
+            functions,
+        }))
     }
 
     /// The hashes of a value's entries, in the current memory context.
@@ -221,13 +267,15 @@ impl GinColumn {
     /// The hashes of entries of which each row that a scan finds has one, in the current memory
     /// context. `None` if its keys for this column don't tell.
     pub fn searched<'a>(&self, index: Handle, keys: ScanKeys) -> Result<Option<&'a [sys::Datum]>> {
-        for key in (keys.all().iter()).filter(|key| key.sk_attno as usize == self.number + 1) {
+        for key in keys.of(self.number).filter(|key| key.sk_flags == 0) {
             let (column, mut found) = (&raw const self.functions, NO_VALUES);
             // SAFETY: the open index of this column, and a key of that.
             if guard::call(false, |out, e| unsafe {
                 sys::pgr_shim_gin_query(index.raw(), column, key, &raw mut found, out, e)
-            })? {
-                return Ok(Some(values(&found)));
+            })? && let Some(telling) =
+                self.column.telling_entries(key.sk_strategy, values(&found))
+            {
+                return Ok(Some(telling));
             }
         }
         Ok(None)
@@ -237,7 +285,6 @@ impl GinColumn {
 const NO_VALUES: sys::PgrSearched = sys::PgrSearched {
     values: std::ptr::null_mut(),
     n: 0,
-    hash: std::ptr::null_mut(),
 };
 
 fn values<'a>(found: &sys::PgrSearched) -> &'a [sys::Datum] {

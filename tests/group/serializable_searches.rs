@@ -105,6 +105,71 @@ fn a_search_conflicts_with_what_it_could_have_found_and_little_else() {
 }
 
 #[test]
+fn a_search_by_a_value_of_another_type_conflicts_with_an_equal_one() {
+    let tables = "CREATE COLLATION nocase (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+        CREATE TABLE mixed (id int4 PRIMARY KEY, loose text COLLATE nocase, exact text COLLATE \"C\",
+            called name, small int2, f float4, day date);
+        CREATE INDEX ON mixed (loose); CREATE INDEX ON mixed (exact); CREATE INDEX ON mixed (called);
+        CREATE INDEX ON mixed (small); CREATE INDEX ON mixed (f); CREATE INDEX ON mixed (day);";
+    let group = group("narrow-types", 2, &format!("{TABLES} {tables}"));
+    let reset = "DELETE FROM mixed; INSERT INTO mixed VALUES (1)";
+    // Member 2 learns how the table is searched.
+    fails_after(&group, "SELECT FROM mixed WHERE exact > 'a'", reset);
+    for (search, change, fails) in [
+        ("loose = 'Ann'::name COLLATE nocase", "loose = 'ANN'", true),
+        (
+            "loose = ANY ('{Ann}'::name[] COLLATE nocase)",
+            "loose = 'ann'",
+            true,
+        ),
+        ("loose = 'Ann'", "loose = 'ANN'", true),
+        ("loose = 'Ann'", "loose = 'Bob'", false),
+        ("exact = 'Ann'::name", "exact = 'Ann'", true),
+        ("exact = 'Ann'::name", "exact = 'ANN'", false),
+        ("called = 'Ann'::text", "called = 'Ann'", true),
+        ("called = 'Ann'::text", "called = 'Bob'", false),
+        ("small = -7::int8", "small = -7", true),
+        ("small = -7::int8", "small = 7", false),
+        ("small < 9999999999", "small = 32767", true),
+        ("f = 1.5::float8", "f = 1.5", true),
+        ("f = 1.5::float8", "f = 2.5", false),
+        ("day = timestamp '2027-01-31'", "day = '2027-01-31'", true),
+        ("day > timestamp '2027-01-30'", "day = '2027-01-31'", true),
+    ] {
+        group.execute(2, reset);
+        let search = format!("SELECT id FROM mixed WHERE {search}");
+        let change = format!("UPDATE mixed SET {change}");
+        assert_eq!(
+            fails_after(&group, &search, &change),
+            fails,
+            "{search}; {change}"
+        );
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn reads_count_although_the_snapshot_was_taken_in_a_read_only_savepoint() {
+    let group = group("read-only-savepoint", 2, TABLES);
+    let (read_only, look) = (
+        "SAVEPOINT s; SET TRANSACTION READ ONLY",
+        "SELECT FROM doc WHERE id = 100",
+    );
+    let change = "UPDATE doc SET body = 'new' WHERE id = 100";
+    for search in [
+        format!("{read_only}; {look}; ROLLBACK TO s"),
+        format!("{read_only}; {look}; RELEASE s"),
+        format!("{read_only}; SELECT; RELEASE s; {look}"),
+        format!("SET TRANSACTION DEFERRABLE; {read_only}; {look}; RELEASE s"),
+    ] {
+        assert!(fails_after(&group, &search, change), "{search}");
+    }
+    let harmless = format!("{read_only}; SELECT FROM doc WHERE id = 101; RELEASE s");
+    assert!(!fails_after(&group, &harmless, change));
+    group.assert_identical();
+}
+
+#[test]
 fn a_search_by_two_columns_conflicts_with_a_change_of_either() {
     let group = group("narrow-pairs", 2, TABLES);
     let reset = "DELETE FROM pair WHERE id = 1;

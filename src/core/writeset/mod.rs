@@ -4,6 +4,7 @@ pub mod database;
 pub mod footprint;
 pub mod hash;
 pub mod key;
+pub mod narrowing;
 pub mod range;
 pub mod read_set;
 pub mod table_mode;

@@ -43,17 +43,6 @@ impl Bucket {
 }
 
 impl Image {
-    /// The type with this size, negative if it is unsigned, as returned by the shim. `None` for
-    /// other types.
-    #[must_use]
-    pub const fn from_bytes(bytes: i32) -> Option<Image> {
-        match bytes {
-            2 | 4 | 8 => Some(Image::Signed(bytes as u32)),
-            -4 => Some(Image::Unsigned),
-            _ => None,
-        }
-    }
-
     /// The integer value of a by-value datum.
     #[must_use]
     pub const fn of(self, datum: usize) -> i64 {
@@ -156,8 +145,6 @@ mod tests {
         assert_eq!(Image::Signed(4).of(0x1_ffff_ffff), -1);
         assert_eq!(Image::Signed(8).of(usize::MAX), -1);
         assert_eq!(Image::Unsigned.of(usize::MAX), u32::MAX.into());
-        assert_eq!(Image::from_bytes(-4), Some(Image::Unsigned));
-        assert_eq!(Image::from_bytes(0), None);
     }
 
     #[test]

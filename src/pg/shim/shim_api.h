@@ -171,19 +171,19 @@ typedef struct PgrSearched
 {
 	Datum	   *values;
 	int			n;
-	FmgrInfo   *hash;			/* NULL: they have the column's type */
 } PgrSearched;
 
-/*
- * The integers that a search allows in a column.  All are allowed unless
- * "bounded" is set.
- */
-typedef struct PgrRange
+/* A key column of an index. */
+typedef struct PgrIndexColumn
 {
-	int64		low;
-	int64		high;
-	bool		bounded;
-} PgrRange;
+	Oid			method;
+	Oid			family;
+	Oid			input_type;
+	Oid			stored_type;
+	uint16		equal;			/* its strategy, or InvalidStrategy */
+	bool		is_bytewise;	/* of its collation */
+	bool		is_deterministic;
+} PgrIndexColumn;
 
 /* The functions that make hashes of the entries of a value in a GIN index. */
 typedef struct PgrGinColumn
@@ -565,19 +565,16 @@ extern CommandId pgr_shim_current_command(void);
 extern int	pgr_shim_lock_object(PgrObject object, int mode, ErrorData **edata);
 
 /* shim_search.c */
-extern int	pgr_shim_index_integer(Relation index, int column);
-extern int	pgr_shim_index_search_values(Relation index, ScanKey keys, int nkeys, PgrSearched *out,
-										 int *count, PgrRange *range, bool *nothing,
-										 ErrorData **edata);
+extern int	pgr_shim_index_column(Relation index, int column, PgrIndexColumn *out,
+								  ErrorData **edata);
+extern int	pgr_shim_type_hash(Oid type, FmgrInfo **out, ErrorData **edata);
+extern int	pgr_shim_array_values(Datum array, PgrSearched *out, ErrorData **edata);
 extern int	pgr_shim_is_newer(Relation rel, const ItemPointerData *tid, bool *out,
 							  ErrorData **edata);
 extern int	pgr_shim_is_reshaped(Oid table, bool *out, ErrorData **edata);
-extern int	pgr_shim_index_bytes_type(Relation index, int column, Oid *out, ErrorData **edata);
-extern int	pgr_shim_sort_bytes(Oid type, Datum value, const void **bytes, Size *length,
-								ErrorData **edata);
-extern int	pgr_shim_bound_strategy(Relation index, int column, const ScanKeyData *key);
-extern int	pgr_shim_gin_column(Relation index, int column, PgrGinColumn *out, bool *is_known,
-								ErrorData **edata);
+extern int	pgr_shim_text_bytes(Datum value, const void **bytes, Size *length, ErrorData **edata);
+extern int	pgr_shim_numeric_float(Datum value, double *out, ErrorData **edata);
+extern int	pgr_shim_gin_column(Relation index, int column, PgrGinColumn *out, ErrorData **edata);
 extern int	pgr_shim_gin_value(const PgrGinColumn *column, Datum value, PgrSearched *out,
 							   ErrorData **edata);
 extern int	pgr_shim_gin_query(Relation index, const PgrGinColumn *column, const ScanKeyData *key,
