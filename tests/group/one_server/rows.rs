@@ -100,6 +100,27 @@ fn for_key_share_goes_on_to_the_new_version_of_a_row_that_was_locked_for_update(
 }
 
 #[test]
+fn a_waiter_keeps_no_lock_of_a_row_that_is_gone() {
+    let group = three("row-gone", TABLE);
+    let changes = "BEGIN; UPDATE t SET v = 1 WHERE id = 1; DELETE FROM t WHERE id = 1";
+    let insert = "SET LOCAL lock_timeout = '20s'; INSERT INTO t VALUES (1)";
+    for statement in [
+        "UPDATE t SET v = 2 WHERE id = 1",
+        "DELETE FROM t WHERE id = 1",
+        "SELECT FROM t WHERE id = 1 FOR UPDATE",
+        "SELECT FROM t WHERE id = 1 FOR SHARE",
+    ] {
+        let mut first = session(&group, 1, changes);
+        let waiting = Waiting::begin(&group, session(&group, 2, "BEGIN"), statement);
+        run(&mut first, "COMMIT");
+        let mut waiter = waiting.ends_with("00000");
+        group.execute(3, insert);
+        run(&mut waiter, "COMMIT");
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn a_new_key_waits_for_the_end_of_a_former_row_that_was_locked() {
     support::share_group();
     let tables = format!("{TABLE} CREATE TABLE keyless (id int4 UNIQUE, v int4)");
