@@ -309,14 +309,13 @@ pub fn after_commit() {
         pause(guc::max_lag().unwrap_or_default());
     }
     let gid = state::completion(|c| std::mem::take(&mut c.awaited));
-    if fresh::await_commit(state::completion(|c| std::mem::take(&mut c.unacknowledged)))
-        && (gid == Gid::ZERO || await_shown(gid))
-    {
+    let is_seen = fresh::await_commit(state::completion(|c| std::mem::take(&mut c.unacknowledged)))
+        && (gid == Gid::ZERO || await_shown(gid));
+    // As in a wait for a synchronous standby, a termination still ends the session.
+    backend::forget_cancel();
+    if is_seen {
         return;
     }
-    // As in a wait for a synchronous standby, a cancel ends only the wait, and a termination still
-    // ends the session.
-    backend::forget_cancel();
     elog::log(
         sys::WARNING,
         "the transaction is committed, but some members of the replication group may not show it yet",

@@ -149,8 +149,13 @@ fn is_acknowledged(gid: Gid) -> bool {
     shmem::lock_state().acknowledged() >= gid || !shmem::lock_state().has_group()
 }
 
+fn is_over(gid: Gid) -> bool {
+    is_acknowledged(gid) || backend::is_terminated()
+}
+
 /// Waits until statements on all members see the session's commit. Returns false if that can't be
-/// known, or the session was interrupted.
+/// known, or the session is terminated. A cancel does not end the wait, which leases bound: its
+/// client would be told of a commit that its next statement may miss.
 pub fn await_commit(gid: Gid) -> bool {
     if gid == Gid::ZERO {
         return true;
@@ -158,8 +163,7 @@ pub fn await_commit(gid: Gid) -> bool {
     let since = Instant::now();
     Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
         .while_member(RequiredState::Granting)
-        .or_interrupt()
-        .until_quietly(|| is_acknowledged(gid) || !channel::has_coordinator());
+        .until_quietly(|| is_over(gid) || !channel::has_coordinator());
     trips::note_promises(since);
     is_acknowledged(gid)
 }
@@ -169,8 +173,8 @@ pub fn await_commit(gid: Gid) -> bool {
 pub fn spread(gid: Gid) {
     if is_awaited() && !is_acknowledged(gid) {
         channel::attach(false);
-        let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY).or_interrupt();
-        ask::ask_quietly(Question::Spread { gid }, wait, || is_acknowledged(gid));
+        let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY);
+        ask::ask_quietly(Question::Spread { gid }, wait, || is_over(gid));
     }
 }
 

@@ -1,8 +1,11 @@
 //! Fresh reads.
 
-use super::{TABLE, Waiting, number, run, session, three};
+use super::{TABLE, Waiting, number, run, session, three, watcher};
+use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use postgres::fallible_iterator::FallibleIterator;
+use postgres::{Config, NoTls};
+use std::sync::mpsc;
 use support::TIMEOUT;
 
 #[test]
@@ -62,6 +65,33 @@ fn a_member_that_stood_still_holds_up_nobody_and_shows_nothing_old() {
     server.signal_all(Signal::SIGCONT).expect("go on");
     assert_eq!(number(&mut reader, "SELECT sum(v) FROM t"), 2);
     assert_eq!(super::code(&holder.batch_execute("COMMIT")), "40001");
+    group.allow_lost_locks();
+    group.assert_identical();
+}
+
+#[test]
+fn a_cancel_does_not_end_the_wait_of_a_commit_for_a_silent_member() {
+    let group = three("fresh-cancel", TABLE);
+    let (tell, notices) = mpsc::channel();
+    let url = group.member(1).expect("member").url("app");
+    let mut config: Config = url.parse().expect("a URL");
+    config.notice_callback(move |notice| drop(tell.send(notice.message().to_owned())));
+    let mut writer = config.connect(NoTls).expect("a session");
+    let cancel = "SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity
+         WHERE query = 'COMMIT' AND wait_event = 'ReplicationConsistency'";
+    let (mut watcher, mut reader) = (watcher(&group, 1), session(&group, 3, "TABLE t"));
+    run(&mut writer, "BEGIN; UPDATE t SET v = 1");
+    let silent = group.member(3).expect("member");
+    silent.signal_all(Signal::SIGSTOP).expect("stop");
+    std::thread::scope(|scope| {
+        scope.spawn(|| run(&mut writer, "COMMIT"));
+        let is_cancelled = || (number(&mut watcher, cancel) > 0).then_some(());
+        wait_for(TIMEOUT, is_cancelled).expect("the COMMIT waits");
+    });
+    silent.signal_all(Signal::SIGCONT).expect("go on");
+    assert_eq!(number(&mut reader, "SELECT min(v) FROM t"), 1);
+    assert_eq!(Vec::from_iter(notices.try_iter()), [""; 0]);
+    assert_eq!(number(&mut writer, "SELECT min(v) FROM t"), 1);
     group.allow_lost_locks();
     group.assert_identical();
 }
