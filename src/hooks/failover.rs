@@ -94,9 +94,10 @@ extern "C" fn pgr_slot_streams(start: u64) -> u64 {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn pgr_slot_reads(upto: *mut u64) -> u64 {
-    // SAFETY: PostgreSQL passes a variable.
-    boundary(|| consumer::reads(unsafe { &mut *upto }))
+unsafe extern "C" fn pgr_slot_reads(upto: *mut u64, end: *mut u64, consumes: bool) -> u64 {
+    // SAFETY: PostgreSQL passes two variables.
+    let (upto, end) = unsafe { (&mut *upto, &mut *end) };
+    boundary(|| consumer::reads(upto, end, consumes))
 }
 
 #[unsafe(no_mangle)]

@@ -32,8 +32,8 @@ struct Open {
     trail: Trail,
     /// The last confirmation.
     confirmed: WalPoint,
-    /// For a WAL sender, the version of the group's list of slots at which it last checked that it
-    /// still has the hold. `None` for the SQL functions, which take no hold.
+    /// The version of the group's list of slots at which it last checked that it still has the
+    /// hold. `None` if it only peeks or advances, which takes no hold.
     checked: Option<u64>,
 }
 
@@ -195,6 +195,21 @@ impl Acquired {
         Err(not_ready(&self.slot.name).detail(detail))
     }
 
+    /// Takes the hold, which keeps the consumers of other members out. Returns a version of the
+    /// group's list in which this member has it.
+    fn take(&mut self) -> Result<u64> {
+        let (id, member) = (self.slot.id, shmem::group().me());
+        loop {
+            let stale = self.slot.hold;
+            let since = make(vec![Request::Take { id, stale }])?;
+            let version = failover::shared().version();
+            self.slot = await_free(id, &self.slot.name)?;
+            if self.slot.hold == (Hold { member, since }) {
+                return Ok(version);
+            }
+        }
+    }
+
     /// Opens the slot, and returns the LSN at which the output starts: after the GID `known`, after
     /// all that is confirmed, and not before the LSN `not_before`.
     fn open(self, known: Gid, not_before: Lsn, checked: Option<u64>) -> Result<Lsn> {
@@ -240,23 +255,15 @@ pub fn streams(start: u64) -> Result<Lsn> {
         None => (acquired.start_of(start)?, 0),
     };
     acquired.check_ready(known)?;
-    let (id, name) = (acquired.slot.id, acquired.slot.name.clone());
-    loop {
-        let stale = acquired.slot.hold;
-        let since = make(vec![Request::Take { id, stale }])?;
-        let (version, member) = (failover::shared().version(), shmem::group().me());
-        acquired.slot = await_free(id, &name)?;
-        if acquired.slot.hold == (Hold { member, since }) {
-            return acquired.open(known, not_before, Some(version));
-        }
-    }
+    let version = acquired.take()?;
+    acquired.open(known, not_before, Some(version))
 }
 
 /// Called when an SQL function is about to read changes from the acquired slot. The function stops
 /// at `upto` unless that is 0, and `upto` is translated to an LSN of this member here. Returns the
 /// LSN at which the output starts, or 0 if the slot is not a failover slot.
-pub fn reads(upto: &mut u64) -> Result<Lsn> {
-    let Some(acquired) = acquired(*upto)? else {
+pub fn reads(upto: &mut u64, end_of_wal: &mut Lsn, consumes: bool) -> Result<Lsn> {
+    let Some(mut acquired) = acquired(*upto)? else {
         return Ok(0);
     };
     acquired.check_ready(Gid::ZERO)?;
@@ -267,7 +274,11 @@ pub fn reads(upto: &mut u64) -> Result<Lsn> {
         let own = if lsns::is_own(*upto, gid) { *upto } else { 0 };
         *upto = failover::locate(&acquired.local, gid, gid, 0)?.lsn.max(own);
     }
-    acquired.open(Gid::ZERO, 0, None)
+    let version = consumes.then(|| acquired.take()).transpose()?;
+    // The slot must pass the request for its own hold, or it would never reach the end.
+    failover::flush()?;
+    *end_of_wal = decoding::flushed();
+    acquired.open(Gid::ZERO, 0, version)
 }
 
 /// Called by `pg_replication_slot_advance`. `wanted` is its argument, and `lsn` is that argument as

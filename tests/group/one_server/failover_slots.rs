@@ -153,6 +153,32 @@ fn every_member_has_it_at_the_same_place_and_returns_each_change_once() {
 }
 
 #[test]
+fn pollers_on_all_members_get_each_change_once() {
+    const ROUNDS: i64 = 5;
+    const ROWS: i64 = 5000;
+    let group = whole("slots-pollers", 3, LOGICAL, INIT);
+    run(&mut group.client(1), CREATE);
+    let poll = |client: &mut Client| {
+        let sql = "SELECT count(*) FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 'INSERT'";
+        let outcome = client.query_one(sql, &[]);
+        assert!(["00000", "55006"].contains(&code(&outcome)), "{outcome:?}");
+        outcome.map_or(0, |row| row.get::<_, i64>(0))
+    };
+    let mut clients = [1, 2, 3].map(|member| group.client(member));
+    for first in (0..ROUNDS).map(|round| round * ROWS) {
+        let rows = format!("INSERT INTO t SELECT {first} + generate_series(1, {ROWS})");
+        group.execute(1, &rows);
+        let counts = std::thread::scope(|scope| {
+            let pollers = clients
+                .each_mut()
+                .map(|client| scope.spawn(|| poll(client)));
+            pollers.map(|poller| poller.join().expect("a poller"))
+        });
+        assert_eq!(counts.iter().sum::<i64>(), ROWS, "{counts:?}");
+    }
+}
+
+#[test]
 fn a_permanent_slot_is_the_groups_unless_it_is_kept_apart() {
     let group = whole("slots-default", 3, LOGICAL, INIT);
     let create = |rest: &str| format!("SELECT pg_create_logical_replication_slot({rest})");

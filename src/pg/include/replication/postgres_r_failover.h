@@ -158,8 +158,11 @@ pgr_reads_flush_lsn(void)
 /* START_REPLICATION.  Returns the LSN at which the output starts. */
 extern XLogRecPtr pgr_slot_streams(XLogRecPtr start);
 
-/* The same for the SQL functions; turns "upto" into an LSN. */
-extern XLogRecPtr pgr_slot_reads(XLogRecPtr *upto);
+/*
+ * The same for the SQL functions.  Turns "upto" into an LSN, and may raise the
+ * end of WAL.
+ */
+extern XLogRecPtr pgr_slot_reads(XLogRecPtr *upto, XLogRecPtr *end, bool consumes);
 
 /* pg_replication_slot_advance(), which has made "lsn" of "wanted".  Returns the LSN. */
 extern XLogRecPtr pgr_slot_advances(XLogRecPtr wanted, XLogRecPtr lsn);
