@@ -10,6 +10,7 @@ use crate::worker::locks::session;
 use crate::worker::login;
 use pgr_core::shmem::part::ProcessKind;
 use std::ffi::{CStr, c_char, c_void};
+use std::sync::atomic::Ordering;
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_refresh() {
@@ -21,6 +22,13 @@ extern "C" fn pgr_do_xid_assigned() {
     // START REPLICATION first changes the epoch, and then waits for the transactions of the
     // database. So either it finds this transaction, or this call sees the new epoch.
     boundary_nofail(membership::derive);
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_show_keeps_data() -> *const c_char {
+    let keeps =
+        shmem::try_shared().is_some() && shmem::group().keeps_data.load(Ordering::SeqCst) == 1;
+    if keeps { c"on" } else { c"off" }.as_ptr()
 }
 
 #[unsafe(no_mangle)]

@@ -30,7 +30,6 @@ use pgr_core::coordinator::{RecoveryAction, WorkerTicket, check_minor};
 use pgr_core::datadir::group_file::{self, DIR, State};
 use pgr_core::datadir::join_signal;
 use pgr_core::datadir::{crashes, diverged, resync_files};
-use pgr_core::gcs::egcs::members::TOO_OLD;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, MemberId, Oid};
 use pgr_core::release;
@@ -206,6 +205,7 @@ fn live(command: Option<SlotNo>) -> Result<()> {
             };
         }
     }
+    resync::show_obstacle(None);
     let mut passed = quiesce()?;
     shmem::applied().firing.reset();
     let recovered = shmem::order().shown();
@@ -264,11 +264,7 @@ fn live(command: Option<SlotNo>) -> Result<()> {
             fails(&reason, cure, waiting)
         }
         Err(reason) => {
-            if reason.contains(TOO_OLD) {
-                needs_copy(&reason);
-            }
-            let is_wrong = matches!(diverged::read(Path::new(shmem::DATA_DIR)), Ok(Some(_)));
-            let cure = if is_wrong {
+            let cure = if lacks_copy() {
                 RecoveryAction::Resync
             } else {
                 RecoveryAction::Time
@@ -283,6 +279,11 @@ fn needs_copy(reason: &str) {
     if let Err(e) = diverged::write(Path::new(shmem::DATA_DIR), reason) {
         elog::log(sys::WARNING, &format!("could not keep this failure: {e}"));
     }
+}
+
+/// Whether such a reason is kept.
+fn lacks_copy() -> bool {
+    matches!(diverged::read(Path::new(shmem::DATA_DIR)), Ok(Some(_)))
 }
 
 /// Keeps this member from voting again under its number.
@@ -536,7 +537,7 @@ fn come_back(
     let member = ask_members(|seeds, go_on| {
         join::again(site, seeds, group, former.as_ref(), recovered, go_on)
     });
-    let member = member.map_err(|why| match why.contains(TOO_OLD) {
+    let member = member.map_err(|why| match lacks_copy() {
         true => why,
         false => format!("{error}; {why}; {}", renumber::WITHOUT_GROUP),
     });
@@ -601,6 +602,10 @@ fn ask_members<T>(
             Err(format!("no member has taken this server in: {last}"))
         }
         Err(join::JoinError::Stopped) => broken.map_or(Ok(None), Err),
+        Err(e @ join::JoinError::Outdated(_)) => {
+            needs_copy(&e.to_string());
+            Err(e.to_string())
+        }
         Err(e) => Err(e.to_string()),
     }
 }

@@ -20,6 +20,7 @@ use pgr_core::moving::backoff;
 use pgr_core::moving::resync::{CopyClaim, CopyStage, ResyncStep, Situation};
 use pgr_core::transport::quiet_thread;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 use transfers::{TransferEnd, Transfers};
 
@@ -27,6 +28,13 @@ use transfers::{TransferEnd, Transfers};
 pub(super) fn has_crashed_on(gid: Gid) -> bool {
     Crashes::read(Path::new(shmem::DATA_DIR), Gid::ZERO)
         .is_ok_and(|crashes| crashes.quarantine(gid))
+}
+
+/// Shows whether something keeps this server from taking the copy that it needs, and returns the
+/// words for that.
+pub(super) fn show_obstacle(obstacle: Option<&str>) -> Option<String> {
+    (shmem::group().keeps_data).store(obstacle.is_some().into(), Ordering::SeqCst);
+    obstacle.map(|why| format!("this server keeps its data, because {why}"))
 }
 
 /// The setting that forbids this server to take a copy by itself, if there is one.
@@ -214,15 +222,14 @@ impl Resyncer {
 
     /// Shows in `failure`, and in the log, what the member waits for.
     fn tell(&mut self, now: &Situation, transfers: &Transfers) {
+        let kept = show_obstacle(self.verdict.obstacle());
         let news = match (&self.verdict, transfers.progress()) {
             (_, Some(progress)) => progress,
             _ if !self.is_whole && now.providers().is_empty() => {
                 format!("no member that it could copy has GID {}", now.passive.needs)
             }
             (Replaceability::Pending, _) => "it is checking what a resync would delete".into(),
-            (Replaceability::Kept(obstacle), _) => {
-                format!("this server keeps its data, because {obstacle}")
-            }
+            _ if let Some(kept) = kept => kept,
             _ if !now.is_spare() => "it waits until the group has a majority without it".into(),
             _ if self.is_whole => "a new copy is whole, and waits for a restart".into(),
             _ if now.copy == CopyStage::Barred => {

@@ -9,9 +9,9 @@ use std::ffi::CStr;
 pub enum Background {
     /// Builds indexes.
     IndexBuilder,
-    /// Creates the views that an upgrade brings.
+    /// Completes an upgrade, in all databases.
     Upgrader,
-    /// Creates them in one more database.
+    /// Creates the views of Postgres-R in one more database.
     ViewMaker,
     /// Looks which collations a database uses.
     CollationSurvey,

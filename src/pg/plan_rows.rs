@@ -262,13 +262,6 @@ pub fn has_statement() -> bool {
     !unsafe { sys::ActivePortal }.is_null()
 }
 
-/// Whether the client's statement is SET.
-#[must_use]
-pub fn is_set_statement() -> bool {
-    // SAFETY: a variable of this process, which is null or points to a portal that runs.
-    unsafe { sys::ActivePortal.as_ref() }.is_some_and(|portal| portal.commandTag == sys::CMDTAG_SET)
-}
-
 /// `work_mem`, in bytes.
 #[must_use]
 pub fn work_memory() -> usize {

@@ -57,6 +57,13 @@ pub fn commits_alone(top_level: bool) -> bool {
     unsafe { sys::pgr_shim_commits_alone(top_level) }
 }
 
+/// Whether the client's statement is SET.
+#[must_use]
+pub fn is_set_statement() -> bool {
+    // SAFETY: a variable of this process, which is null or points to a portal that runs.
+    unsafe { sys::ActivePortal.as_ref() }.is_some_and(|portal| portal.commandTag == sys::CMDTAG_SET)
+}
+
 /// Whether the client's current statement has waited for the group already.
 #[must_use]
 pub fn has_waited() -> bool {

@@ -1,7 +1,9 @@
 //! What several commands share: where the programs are, and what they print.
 
 use local_group::{LocalGroupError, Result, report};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::io::Write as _;
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -35,8 +37,10 @@ pub fn exit(code: ExitCode) -> ! {
 pub fn end_quietly_without_reader() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        let message = panic.payload_as_str().unwrap_or_default();
-        if !message.starts_with("failed printing to stdout: Broken pipe") {
+        let stdout = std::io::stdout();
+        let mut watched = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+        // Only the lack of a reader is reported without being asked for.
+        if poll(&mut watched, PollTimeout::ZERO) != Ok(1) {
             usual(panic);
         }
     }));

@@ -49,9 +49,12 @@ pub fn print(entry: Entry) -> Result<()> {
     findings.problems.splice(0..0, report.problems());
     print_survey(&survey, &findings);
     let mut members = ways.ask_others(&report, TIMEOUT, describe);
-    members.insert(report.member_id, describe(&mut session, &report));
+    members.insert(
+        report.member_id,
+        describe(&mut session, &report).map_err(libpq::Error::new),
+    );
     for (id, text) in members {
-        let text = text.unwrap_or_else(|why| format!("not reached: {why}"));
+        let text = text.unwrap_or_else(|why| format!("not reached: {}", why.message));
         println!("\n# member {id}\n{}", text.trim_end());
     }
     Ok(())

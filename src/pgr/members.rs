@@ -4,7 +4,7 @@ use super::connect::connect_by;
 use super::new_member::during;
 use super::report::{Member, Report};
 use super::target::{Answer, TargetServer};
-use local_group::libpq::{Connection, Conninfo};
+use local_group::libpq::{self, Connection, Conninfo, Error};
 use local_group::verify::Members;
 use local_group::{LocalGroupError, Result};
 use std::collections::BTreeMap;
@@ -72,51 +72,72 @@ impl Ways {
         report: &Report,
         time: Duration,
         ask: fn(&mut Connection, &Report) -> Answer<T>,
-    ) -> BTreeMap<u16, Answer<T>> {
+    ) -> BTreeMap<u16, libpq::Result<T>> {
         let is_asked =
             |m: &&Member| m.id != report.member_id && m.is_connected && m.role != "witness";
         let others = Vec::from_iter(report.members.iter().filter(is_asked));
         let wanted = BTreeMap::from_iter(others.iter().map(|m| (m.id, m.address.clone())));
-        let named = self
-            .named
-            .iter()
-            .filter(|_| self.named.len() > 1 && !others.is_empty());
+        let named = (self.named.iter()).filter(|_| self.named.len() > 1 && !others.is_empty());
+        let mut failures =
+            BTreeMap::from_iter(named.clone().enumerate().map(|(at, _)| (at, silence())));
         let careful = self.careful();
         let guessed = others.iter().map(|m| (on_host_of(&careful, m), Some(m.id)));
         let (begun, (sender, answers)) = (Instant::now(), mpsc::channel());
-        for (server, expected) in named.map(|server| (server.clone(), None)).chain(guessed) {
+        let servers = named.map(|server| (server.clone(), None)).chain(guessed);
+        for (at, (server, expected)) in servers.enumerate() {
             let (sender, wanted) = (sender.clone(), wanted.clone());
             std::thread::spawn(move || {
-                let found = Connection::open_at_once(&server)
-                    .map_err(|e| e.message)
-                    .and_then(|mut session| {
-                        let own = Report::ask(&mut session)?;
-                        let id = own.member_id;
-                        if own
-                            .own()
-                            .is_none_or(|m| wanted.get(&id) != Some(&m.address))
-                            || expected.is_some_and(|expected| expected != id)
-                        {
-                            return Err(is_another(&server, id));
+                let found = Connection::open_at_once(&server).and_then(|mut session| {
+                    let own = Report::ask(&mut session).map_err(Error::new)?;
+                    let id = own.member_id;
+                    let is_wanted = own
+                        .own()
+                        .is_some_and(|m| wanted.get(&id) == Some(&m.address));
+                    match expected {
+                        None if !is_wanted => Ok(None),
+                        Some(expected) if !is_wanted || expected != id => {
+                            Err(Error::new(is_another(&server, id)))
                         }
-                        Ok((id, ask(&mut session, &own)))
-                    });
-                let answer = found.map_or_else(|why| expected.map(|id| (id, Err(why))), Some);
+                        _ => Ok(Some((id, ask(&mut session, &own).map_err(Error::new)))),
+                    }
+                });
                 // The time may be over.
-                let _ = answer.map(|answer| sender.send(answer));
+                let _ = sender.send((at, expected, found));
             });
         }
         drop(sender);
-        let silent = |id: &u16| (*id, Err("it does not answer".to_owned()));
-        let mut all: BTreeMap<u16, Answer<T>> = wanted.keys().map(silent).collect();
-        while all.values().any(Answer::is_err)
-            && let Ok((id, answer)) = answers.recv_timeout(time.saturating_sub(begun.elapsed()))
+        let mut missed = BTreeMap::from_iter(wanted.keys().map(|id| (*id, silence())));
+        let mut all = BTreeMap::new();
+        while all.len() < wanted.len()
+            && let Ok((at, expected, found)) =
+                answers.recv_timeout(time.saturating_sub(begun.elapsed()))
         {
-            if all[&id].is_err() {
-                all.insert(id, answer);
+            failures.remove(&at);
+            match (found, expected) {
+                (Ok(found), _) => all.extend(found.filter(|(id, _)| !all.contains_key(id))),
+                (Err(why), Some(id)) => drop(missed.insert(id, why)),
+                (Err(why), None) => drop(failures.insert(at, why)),
             }
         }
+        let failures = Vec::from_iter(failures.into_values());
+        for (id, why) in missed {
+            (all.entry(id)).or_insert_with(|| Err(self.explain(report, why, &failures)));
+        }
         all
+    }
+
+    /// Why a member was not found, given the errors of the `guess` at its place and of the servers
+    /// that the user has named. A server that refuses a login does not tell which member it is.
+    fn explain(&self, report: &Report, guess: Error, named: &[Error]) -> Error {
+        let with_data = report.members.iter().filter(|m| m.role != "witness");
+        match named {
+            [first, ..] if guess.code.is_none() && self.named.len() >= with_data.count() => Error {
+                code: (first.code.clone()).filter(|_| named.iter().all(|e| e.code == first.code)),
+                needs_password: named.iter().all(|e| e.needs_password),
+                message: Vec::from_iter(named.iter().map(|e| &*e.message)).join("; "),
+            },
+            _ => guess,
+        }
     }
 
     /// For a server that the user has not named. It could ask for the password in clear text.
@@ -125,11 +146,9 @@ impl Ways {
     }
 
     /// Logs in at a member in the way in which [`Ways::ask_others`] looks for one.
-    pub fn try_login(&self, member: &Member) -> Answer<()> {
+    pub fn try_login(&self, member: &Member) -> libpq::Result<()> {
         let server = on_host_of(&self.careful(), member).with("connect_timeout", 2);
-        Connection::open_at_once(&server)
-            .map(drop)
-            .map_err(|e| e.message)
+        Connection::open_at_once(&server).map(drop)
     }
 
     /// Finds a member among the servers that the user has named, or else on its own host.
@@ -142,7 +161,7 @@ impl Ways {
             })
         };
         let named = self.named.iter().find(is_there).cloned();
-        named.map_or_else(|| look(&self.like, member), Ok)
+        named.map_or_else(|| look(&self.like, member).map_err(|e| e.to_string()), Ok)
     }
 
     /// Connects to a database, by default the group's first, on every member that has data.
@@ -157,30 +176,41 @@ impl Ways {
                 Err(why) => failures.push(why),
             }
         }
-        let group = group
-            .ok_or_else(|| LocalGroupError::new("looking for the members", failures.join("; ")))?;
+        let group = group.ok_or_else(|| {
+            let causes = Vec::from_iter(failures.iter().map(Error::to_string));
+            LocalGroupError::new("looking for the members", causes.join("; "))
+        })?;
         let mut members = Members::default();
         for member in group.members.iter().filter(|m| m.role != "witness") {
             let server = (found.remove(&member.id)).map_or_else(|| look(&self.like, member), Ok);
+            let server = server.map_err(|why| self.explain(&group, why, &failures));
             let client = server.and_then(|server| {
                 Connection::open(&server.with("dbname", database.unwrap_or(&group.database)))
-                    .map_err(|e| e.to_string())
             });
-            members.add(member.id.into(), client);
+            members.add(member.id.into(), client.map_err(|e| e.to_string()));
         }
         Ok(members)
     }
 }
 
+/// For a client, a member that does not answer is as one that takes no connections.
+pub fn silence() -> Error {
+    Error {
+        code: Some("57P03".into()),
+        ..Error::new("it does not answer")
+    }
+}
+
 /// Looks for a member on the host of its address.
-pub fn look(like: &Conninfo, member: &Member) -> Answer<Conninfo> {
+pub fn look(like: &Conninfo, member: &Member) -> libpq::Result<Conninfo> {
     let server = on_host_of(like, member);
-    match ask(&server)
-        .map_err(|why| format!("{}: {why}", place(&server)))?
-        .member_id
-    {
+    let placed = |why: Error| Error {
+        message: format!("{}: {}", place(&server), why.message),
+        ..why
+    };
+    match ask(&server).map_err(placed)?.member_id {
         found if found == member.id => Ok(server),
-        found => Err(is_another(&server, found)),
+        found => Err(Error::new(is_another(&server, found))),
     }
 }
 
@@ -205,6 +235,6 @@ fn is_another(server: &Conninfo, found: u16) -> String {
     )
 }
 
-fn ask(server: &Conninfo) -> Answer<Report> {
-    Report::ask(&mut Connection::open(server).map_err(|e| e.to_string())?)
+fn ask(server: &Conninfo) -> libpq::Result<Report> {
+    Report::ask(&mut Connection::open(server)?).map_err(Error::new)
 }

@@ -15,6 +15,7 @@ use crate::status::TIMEOUT;
 use crate::survey::{Backlog, Configuration, Secrets};
 use crate::target::{Answer, RESTART, SUPERVISED, TargetServer};
 use crate::{drain, interrupt, wait};
+use local_group::libpq::Error;
 use local_group::libpq::{Connection, Conninfo};
 use local_group::{LocalGroupError, Result};
 use std::time::Duration;
@@ -64,7 +65,10 @@ fn plan(target: &TargetServer, flags: &Restart) -> Result<Vec<(u16, TargetServer
         return Err(during(step)(why));
     }
     let mut answers = ways.ask_others(&report, TIMEOUT, check);
-    answers.insert(report.member_id, check(&mut session, &report));
+    answers.insert(
+        report.member_id,
+        check(&mut session, &report).map_err(Error::new),
+    );
     let mut turns = Vec::new();
     for member in &report.members {
         let id = member.id;
@@ -74,8 +78,8 @@ fn plan(target: &TargetServer, flags: &Restart) -> Result<Vec<(u16, TargetServer
         }
         let answer = answers
             .remove(&id)
-            .unwrap_or_else(|| Err("it is not connected".into()));
-        let ready = answer.map_err(|why| LocalGroupError::of(id.into(), step, why))?;
+            .unwrap_or_else(|| Err(Error::new("it is not connected")));
+        let ready = answer.map_err(|why| LocalGroupError::of(id.into(), step, why.message))?;
         if ready.is_pending || !flags.pending {
             turns.push((member, ready));
         }

@@ -75,7 +75,9 @@ fn inspect_others(ways: &Ways, report: &Report, survey: &Survey) -> Vec<Inspecti
     let answers = ways.ask_others(report, SEARCH_TIMEOUT, ask).into_iter();
     let has_answered = |id| survey.0.get(&id).is_some_and(|facts| facts.is_ok());
     let found = answers.filter_map(|(id, answer)| {
-        answer.unwrap_or_else(|why| has_answered(id).then(|| Inspection::unanswered(id, &why)))
+        answer.unwrap_or_else(|why| {
+            has_answered(id).then(|| Inspection::unanswered(id, &why.message))
+        })
     });
     found.collect()
 }
@@ -141,7 +143,10 @@ impl Local<'_> {
             let mut member = server.open("postgres").map_err(|e| e.to_string())?;
             let report = Report::ask(&mut member)?;
             inspection = Inspection::of(&mut member, &report);
-            (survey.0).insert(report.member_id, Facts::ask(&mut member, &report));
+            (survey.0).insert(
+                report.member_id,
+                Facts::ask(&mut member, &report).map_err(local_group::libpq::Error::new),
+            );
             Ok((report, group_state(server).map_err(|e| e.cause)?))
         };
         let said = match server.pid() {

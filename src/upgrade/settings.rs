@@ -3,7 +3,7 @@
 
 use crate::pg::guard::Result;
 use crate::pg::text::c_string;
-use crate::pg::{backend, elog, guc, plan_rows, sys};
+use crate::pg::{backend, elog, guc, query, sys};
 use pgr_core::past::settings;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ pub fn check(name: &str, value: &str, source: sys::GucSource) -> Result<bool> {
         ..=sys::PGC_S_ARGV => backend::is_postmaster(),
         sys::PGC_S_GLOBAL..=sys::PGC_S_DATABASE_USER => backend::is_client(),
         sys::PGC_S_TEST if setting.is_in_dumps => true,
-        sys::PGC_S_SESSION if !plan_rows::is_set_statement() => {
+        sys::PGC_S_SESSION if !query::is_set_statement() => {
             backend::is_client() && TOLD.with_borrow_mut(|told| told.insert(setting.name))
         }
         _ => {

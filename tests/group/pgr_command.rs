@@ -135,6 +135,24 @@ fn status_fails_while_a_member_is_away() {
 }
 
 #[test]
+fn a_named_member_that_refuses_the_login_is_reported_with_its_own_error() {
+    let group = group("pgr-refused", 3, "CREATE ROLE ann SUPERUSER LOGIN");
+    let (second, all) = (&group.servers[1], all_servers(&group, "app") + " user=ann");
+    let rules = second.data.join("pg_hba.conf");
+    let usual = fs::read_to_string(&rules).expect("the rules");
+    fs::write(&rules, format!("host all ann all reject\n{usual}")).expect("write");
+    group.execute(2, "SELECT pg_reload_conf()");
+    let is_refused =
+        || postgres::Client::connect(&(second.url("app") + " user=ann"), postgres::NoTls).err();
+    wait_for(TIMEOUT, is_refused).expect("the rules are loaded");
+    for (command, finding) in [("verify", ""), ("status", "\"rejected\" on member 2")] {
+        let (succeeded, text) = pgr(&group, &[command, &all], &[]);
+        let tells = text.contains("pg_hba.conf rejects connection") && text.contains(finding);
+        assert!(!succeeded && tells && !text.contains("LOCATION"), "{text}");
+    }
+}
+
+#[test]
 fn a_member_is_found_by_its_data_directory_and_starts_drained() {
     let group = group("pgr-data", 1, "");
     for (command, wanted) in [("status", "as member 1 knows it"), ("verify", "identical")] {

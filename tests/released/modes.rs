@@ -91,14 +91,15 @@ fn an_accepted_member_keeps_its_group_to_one_database_also_while_it_is_away() {
             .concat()
             .contains("will not be replicated")
     );
+    let ports = group.servers.iter().map(|server| server.port.to_string());
+    let ports = Vec::from_iter(ports).join(",");
+    let all = format!("host=127.0.0.1,127.0.0.1,127.0.0.1 port={ports} user=postgres dbname=app");
     let mut status = std::process::Command::new(bin_dir().join("pgr"));
-    let status = status
-        .args(["status", &group.servers[0].url("app")])
-        .output();
+    let status = status.args(["status", &all]).output();
     let status = status.expect("pgr");
     let said = String::from_utf8_lossy(&[status.stdout, status.stderr].concat()).into_owned();
     assert!(
-        !status.status.success() && said.contains("new databases"),
+        !status.status.success() && said.contains("on member 3; a member that came by ACCEPT"),
         "{said}"
     );
 

@@ -213,8 +213,9 @@ impl World {
         match reply {
             JoinReply::Accepted { member, .. } => server.accepted(&mut self.ctx, member),
             JoinReply::Retry(_) => {}
-            JoinReply::Refused(why) if self.ctx.scenario.may_outdate() => {
-                self.ctx.trace(|| format!("site {site} is refused: {why}"));
+            JoinReply::Outdated => {
+                assert!(self.ctx.scenario.may_outdate(), "site {site} is outdated");
+                self.ctx.trace(|| format!("site {site} is outdated"));
                 self.ctx.later(100, Happening::CopyAgain { site, life });
             }
             JoinReply::Refused(why) => panic!("site {site} is refused: {why}"),

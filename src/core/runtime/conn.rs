@@ -251,17 +251,11 @@ impl Conn {
                 }
                 Stage::Up(_) => {
                     self.silent = 0;
-                    let Some(header) = self.inbox.first_chunk() else {
+                    let Some(payload) = take_frame(&mut self.inbox)? else {
                         return Ok(());
                     };
-                    let len = auth::length(*header)?;
-                    if self.inbox.len() - HEADER_BYTES < len {
-                        return Ok(());
-                    }
-                    self.inbox.advance(HEADER_BYTES);
-                    let payload = take_front(&mut self.inbox, len);
                     // An empty frame only shows that the other end is alive.
-                    if len > 0 {
+                    if !payload.is_empty() {
                         out.push(Arrived::Frame(payload));
                     }
                 }
@@ -393,12 +387,20 @@ impl Conn {
     }
 }
 
-fn take_front(inbox: &mut BytesMut, len: usize) -> Bytes {
-    if len <= COPY_BYTES_MAX {
-        let payload = Bytes::copy_from_slice(&inbox[..len]);
-        inbox.advance(len);
-        payload
-    } else {
-        inbox.split_to(len).freeze()
+/// Takes the payload of the first frame out of what has arrived, if all of it has.
+pub(super) fn take_frame(inbox: &mut BytesMut) -> Result<Option<Bytes>, AuthError> {
+    let Some(header) = inbox.first_chunk() else {
+        return Ok(None);
+    };
+    let len = auth::length(*header)?;
+    if inbox.len() - HEADER_BYTES < len {
+        return Ok(None);
     }
+    inbox.advance(HEADER_BYTES);
+    if len > COPY_BYTES_MAX {
+        return Ok(Some(inbox.split_to(len).freeze()));
+    }
+    let payload = Bytes::copy_from_slice(&inbox[..len]);
+    inbox.advance(len);
+    Ok(Some(payload))
 }

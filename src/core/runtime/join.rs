@@ -1,13 +1,14 @@
 //! Joining a group. The server asks one seed after the other until one accepts it or refuses it for
 //! good. It has no other work meanwhile, so this code simply waits, one tick at a time.
 
+use super::conn::take_frame;
 use super::nonce::Nonces;
 use super::start::Site;
 use super::start_error::StartError;
 use super::{rejoin, resolve};
 use crate::datadir::group_file::State;
 use crate::gcs::TICK_MS;
-use crate::gcs::egcs::auth::{self, HEADER_BYTES, Handshake, Local, Session};
+use crate::gcs::egcs::auth::{self, Handshake, Local, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
 use crate::gcs::egcs::recover;
 use crate::gcs::egcs::secret::{AuthError, Secret};
@@ -16,7 +17,7 @@ use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use crate::limits::{KEEPALIVE_TICKS, SECRET_BYTES};
 use crate::moving::transfer::{Frame, GUEST_PREFIX};
 use crate::release;
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -38,6 +39,11 @@ pub enum JoinError {
     /// The group will never accept this copy or this build. The text is the reason.
     #[error("the group refused this server: {0}")]
     Refused(String),
+    /// The copy ends at this GID, which is too early. A newer one can join.
+    #[error(
+        "the group refused this server: the copy ends at GID {0}, and the group log does not reach back to it; take a new copy"
+    )]
+    Outdated(Gid),
     /// The caller has ended the attempt.
     #[error("stopped while joining")]
     Stopped,
@@ -161,6 +167,7 @@ fn enter(
                     return Ok(member);
                 }
                 Ok(JoinReply::Refused(why)) => return Err(JoinError::Refused(why)),
+                Ok(JoinReply::Outdated) => return Err(JoinError::Outdated(gid)),
                 Ok(JoinReply::Retry(why)) => asking.report(&format!("{seed}: {why}"))?,
                 Err(Ask::Stopped) => return Err(JoinError::Stopped),
                 Err(Ask::Failed(e)) => asking.report(&format!("{seed}: {e}"))?,
@@ -320,12 +327,8 @@ impl Guest {
     /// Returns the next frame, if one comes at once.
     pub fn receive(&mut self) -> io::Result<Option<Bytes>> {
         loop {
-            if let Some(header) = self.wire.inbox.first_chunk() {
-                let end = HEADER_BYTES + auth::length(*header).map_err(io::Error::other)?;
-                if self.wire.inbox.len() >= end {
-                    let frame = self.wire.inbox.split_to(end).freeze().slice(HEADER_BYTES..);
-                    return Ok(Some(frame).filter(|frame| !frame.is_empty()));
-                }
+            if let Some(frame) = take_frame(&mut self.wire.inbox).map_err(io::Error::other)? {
+                return Ok(Some(frame).filter(|frame| !frame.is_empty()));
             }
             match self.wire.receive() {
                 Err(e)
@@ -459,15 +462,9 @@ impl<'a> Asking<'a> {
 
     fn answer(&mut self, wire: &mut Wire) -> Result<Bytes, Ask> {
         loop {
-            let header = self.wait(wire, ANSWER_TICKS, true, |wire| {
-                let header = *wire.inbox.first_chunk()?;
-                wire.inbox.advance(HEADER_BYTES);
-                Some(header)
-            })?;
-            // An answer contains at most the addresses of all members, which is far less than the
-            // maximum frame.
-            let len = auth::length(header).map_err(io::Error::other)?;
-            let payload = self.read(wire, len.min(ANSWER_BYTES_MAX))?;
+            let next = |wire: &mut Wire| take_frame(&mut wire.inbox).transpose();
+            let payload = self.wait(wire, ANSWER_TICKS, true, next)?;
+            let payload = payload.map_err(io::Error::other)?;
             if !payload.is_empty() {
                 return Ok(payload);
             }
@@ -562,7 +559,3 @@ impl Wire {
         self.send(&[&auth::header(payload.len()), payload].concat())
     }
 }
-
-/// Maximum size of an answer. [`crate::limits::MEMBERS_MAX`] members with their addresses need
-/// less.
-const ANSWER_BYTES_MAX: usize = 64 << 10;

@@ -72,6 +72,8 @@ pub struct Membership {
     pub group_name: Text,
     /// Reason why the group failed on this server. Written by the coordinator before `state`.
     pub failure: Text<64>,
+    /// 1 if it needs a new copy, and may not take one by itself. Written by the coordinator.
+    pub keeps_data: AtomicU32,
     /// The [level](release) of the group. Written at server start, and by the coordinator.
     pub level: AtomicU32,
     /// 1 once the group gives versions to columns. Written at server start, when the server enters
@@ -94,6 +96,7 @@ impl Default for Membership {
             group_id: AtomicU64::new(0),
             group_name: Text::default(),
             failure: Text::default(),
+            keeps_data: AtomicU32::new(0),
             level: AtomicU32::new(0),
             column_versions: AtomicU32::new(0),
             recovered_gid: AtomicU64::new(0),

@@ -75,10 +75,8 @@ impl Newcomer {
 
     /// Replaces the data of a member that has ended for this reason, if it is time to try.
     pub fn replace_data(&mut self, reason: &str) -> Result<()> {
-        if let Some(why) = resync::forbidden() {
-            shmem::group().failure.set(&format!(
-                "{reason}; this server keeps its data, because {why}"
-            ));
+        if let Some(kept) = resync::forbidden().and_then(|why| resync::show_obstacle(Some(why))) {
+            shmem::group().failure.set(&format!("{reason}; {kept}"));
         } else if self.is_due() {
             let group = shmem::group().id();
             self.attempt(Some(reason), |go_on| join_again(group, go_on))?;

@@ -60,10 +60,7 @@ pub fn find(
 pub fn await_verdict(search: &mut OwnDataSearch, go_on: GoOn<'_>) -> Result<(), String> {
     let look = || match check(go_on, None).map(|()| search.poll()) {
         Ok(Replaceability::Pending) => None,
-        Ok(Replaceability::Replaceable) => Some(Ok(())),
-        Ok(Replaceability::Kept(why)) => {
-            Some(Err(format!("this server keeps its data, because {why}")))
-        }
+        Ok(verdict) => Some(super::show_obstacle(verdict.obstacle()).map_or(Ok(()), Err)),
         Err(why) => Some(Err(why)),
     };
     Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN)

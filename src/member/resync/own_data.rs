@@ -108,6 +108,17 @@ pub enum Replaceability {
     Kept(String),
 }
 
+impl Replaceability {
+    /// What keeps the data, if anything does.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<&str> {
+        match self {
+            Self::Kept(why) => Some(why),
+            Self::Pending | Self::Replaceable => None,
+        }
+    }
+}
+
 /// The coordinator's search. It never waits.
 #[derive(Default)]
 pub struct OwnDataSearch {

@@ -42,6 +42,8 @@ pub struct GroupState {
     pub changeset_bytes: u64,
     /// Why the member failed, if it did.
     pub failure: Option<String>,
+    /// Whether it needs a new copy, and may not take one by itself.
+    pub keeps_data: bool,
 }
 
 /// Asks a running server for the state of its group.
@@ -78,7 +80,8 @@ impl<'a> Asked<'a> {
 
 fn ask(server: &Server, client: &mut Client) -> Result<GroupState> {
     let sql = "SELECT state, group_name::text, database::text, member_id, last_committed_gid, last_ordered_gid, \
-               apply_queue, members, voters, commits, applied, certification_failures, local_victims, helper_errors, failure, trigger_errors, changeset_bytes \
+               apply_queue, members, voters, commits, applied, certification_failures, local_victims, helper_errors, failure, trigger_errors, changeset_bytes, \
+               current_setting('replication_keeps_data', true) = 'on' IS TRUE \
                FROM pg_stat_get_replication_group()";
     let row = client
         .query_opt(sql, &[])
@@ -104,6 +107,7 @@ fn ask(server: &Server, client: &mut Client) -> Result<GroupState> {
         failure: row.get(14),
         trigger_errors: row.get::<_, i64>(15).cast_unsigned(),
         changeset_bytes: row.get::<_, i64>(16).cast_unsigned(),
+        keeps_data: row.get(17),
     })
 }
 
@@ -141,11 +145,10 @@ pub fn wait_started(server: &Server, timeout: Duration, tell: impl FnOnce(&str))
     let mut tell = Some(tell);
     let states = ["online", "draining", "drained"];
     wait_until(server, &states, timeout, |failure| {
-        let may_heal = !failure.contains("this server keeps its data");
-        if let Some(tell) = tell.take_if(|_| may_heal) {
+        if let Some(tell) = tell.take() {
             tell(failure);
         }
-        may_heal
+        true
     })
 }
 
@@ -161,6 +164,7 @@ fn wait_until(
         Ok(GroupState {
             state,
             failure: Some(failure),
+            keeps_data: false,
             ..
         }) if state == "failed" && may_heal(&failure) => {
             last = format!("it is failed: {failure}");

@@ -83,7 +83,6 @@ fn query(relation: &Row) -> (&'static str, String) {
 }
 
 fn check_one(member: usize, client: &mut Connection, relation: &Row, report: &mut Report) {
-    let is_fault = |error: &Error| error.code.as_deref().is_some_and(|c| FAULTS.contains(&c));
     let ((kind, query), name) = (query(relation), relation.text(1));
     let (list, text) = match client.query_and_undo(&query).as_deref() {
         Ok([]) => return,
@@ -96,7 +95,7 @@ fn check_one(member: usize, client: &mut Connection, relation: &Row, report: &mu
             &mut report.differences,
             format!("{OUTDATED}, and may have wrong trailing spaces; run REINDEX"),
         ),
-        Err(e) if is_fault(e) => (&mut report.differences, e.to_string()),
+        Err(e) if e.is_any(&FAULTS) => (&mut report.differences, e.to_string()),
         Err(e) => (&mut report.unchecked, e.to_string()),
     };
     list.push(format!("{kind} {name} on member {member}: {text}"));

@@ -13,8 +13,9 @@ use crate::target::TargetServer;
 use local_group::Result;
 use nix::sys::signal::Signal;
 use std::fs::{self, Permissions};
+use std::io;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// The server of a trial may run beside a member. It takes none of that one's files, ports or
@@ -117,13 +118,20 @@ fn verify(data: &Data, repository: Repository, source: &RestoreSource) -> Result
         is_trial: true,
     };
     let way = recovery.restore(&plan, source)?;
-    let (step, mut checksums) = ("checking the pages", program("pg_checksums")?);
-    checksums.env("LC_ALL", "C").arg(data.path.join(STAGE));
-    let pages = match children::output(step, &mut checksums) {
-        Ok(_) => "all its pages have right checksums",
-        Err(error) if error.cause.contains("not enabled") => "its pages have no checksums",
-        Err(error) => return Err(error),
-    };
+    let pages = check_pages(&data.path.join(STAGE))?;
     println!("restored {way}; the server has opened its databases, and {pages}");
     Ok(())
+}
+
+/// Checks the pages of a server that has stopped, and says what that has shown.
+fn check_pages(data: &Path) -> Result<&'static str> {
+    let step = "checking the pages";
+    let run = |name| children::output(step, program(name)?.env("LC_ALL", "C").arg(data));
+    let control = io::read_to_string(run("pg_controldata")?).map_err(during(step))?;
+    let is_zero =
+        |line: &str| Some(line.strip_prefix("Data page checksum version:")?.trim() == "0");
+    if control.lines().find_map(is_zero) == Some(true) {
+        return Ok("its pages have no checksums");
+    }
+    run("pg_checksums").map(|_| "all its pages have right checksums")
 }

@@ -28,14 +28,6 @@ const SYSTEM_SOCKETS: &str = "/var/run/postgresql";
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// The log tells of a stop each time that it has taken so long.
 const SLOW_STOP: Duration = Duration::from_secs(20);
-/// Parts of the messages for a login that waiting does not help. libpq gives no SQLSTATE for them.
-const REFUSALS: [&str; 5] = [
-    "does not exist",
-    "is not permitted to log in",
-    "authentication failed",
-    "no password supplied",
-    "pg_hba.conf",
-];
 
 /// Lifts the limits that the configuration of restored data sets for clients.
 pub const UNRESTRAINED: &str = "SET statement_timeout = 0; SET transaction_timeout = 0;
@@ -225,10 +217,12 @@ impl Server {
     /// Waits until the server takes a connection or refuses the login, which is final. This is for
     /// a server that the user can't reach.
     pub fn session_or_refusal(&self) -> Result<Answer<Connection>> {
-        self.poll(|| match self.target.open_any() {
-            Err(why) if !REFUSALS.iter().any(|text| why.contains(text)) => Err(why),
-            outcome => Ok(outcome),
-        })
+        self.poll(
+            || match Connection::open_at_once(&self.target.entrance()?) {
+                Err(error) if !error.refuses_login() => Err(error.message),
+                outcome => Ok(outcome.map_err(|error| error.message)),
+            },
+        )
     }
 
     /// Waits until the server has removed a file.

@@ -7,7 +7,7 @@ use super::disk::Disk;
 use super::secrets::Secrets;
 use crate::report::Report;
 use crate::target::Answer;
-use local_group::libpq::{Connection, Result, Row};
+use local_group::libpq::{Connection, Error, Result, Row};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -58,7 +58,7 @@ pub struct Facts {
     /// A witness has no data, so its configuration may differ.
     pub is_witness: bool,
     /// The result of a login over TCP, if the facts came another way and that was tried.
-    pub login: Option<Answer<()>>,
+    pub login: Option<Result<()>>,
     pub archiving: Archiving,
     pub backlog: Option<Backlog>,
     pub backups: Backups,
@@ -92,23 +92,10 @@ pub enum Archiving {
 }
 
 /// Whether the rules of access have let a failed login come as far as its password. `None` if the
-/// message does not tell. libpq gives no SQLSTATE for a login.
-pub(super) fn admits(error: &str) -> Option<bool> {
-    match (error.contains("password"), error.contains("pg_hba.conf")) {
-        (false, false) => None,
-        (asks, _) => Some(asks),
-    }
-}
-
-/// Whether a member that is connected to its group has turned away a client, whoever that was.
-pub(super) fn turns_away(error: &str) -> bool {
-    let signs = [
-        "too many clients",
-        "remaining connection slots",
-        "the database system is",
-        "it does not answer",
-    ];
-    signs.iter().any(|sign| error.contains(sign))
+/// error does not tell.
+pub(super) fn admits(error: &Error) -> Option<bool> {
+    let asks = error.needs_password || error.is_any(&["28P01"]);
+    (asks || error.is_any(&["28000"])).then_some(asks)
 }
 
 impl Archiving {

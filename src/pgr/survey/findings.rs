@@ -4,7 +4,7 @@ use super::Survey;
 use super::archive::Backlog;
 use super::backups::BackupState;
 use super::configuration::Rules;
-use super::facts::{Archiving, Facts, admits, turns_away};
+use super::facts::{Archiving, Facts, admits};
 use pgr_core::datadir::configuration::Kind;
 use std::collections::BTreeSet;
 
@@ -30,9 +30,13 @@ impl Survey {
         for (id, answer) in &self.0 {
             match answer {
                 Ok(facts) => found.add_member(*id, facts),
-                Err(why) => {
-                    let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
-                    if turns_away(&why) {
+                Err(error) => {
+                    let why = error
+                        .message
+                        .split_whitespace()
+                        .collect::<Vec<_>>()
+                        .join(" ");
+                    if error.refuses_all() {
                         (found.problems).push(format!("member {id} lets no new client in: {why}"));
                     } else {
                         (found.problems).push(format!("member {id} can't be checked: {why}"));
@@ -58,11 +62,7 @@ impl Survey {
         (found.notes).extend(unknown.map(|(id, _)| {
             format!("member {id} has not told its version of PostgreSQL, which members do when all run release 0.7.0")
         }));
-        if all.iter().any(|(_, facts)| facts.keeps_new_databases) {
-            found.problems.push(
-                "new databases and logical slots stay on their members, until all members with data are connected and agree; ALTER SYSTEM UPDATE REPLICATION tells which one does not".into(),
-            );
-        }
+        found.add_lineage(&all);
         found.add_clocks(&all);
         found.add_commit_times(&all);
         found.add_machines(&all, self.0.len());
@@ -117,6 +117,22 @@ impl Survey {
 }
 
 impl Findings {
+    /// Tells why a group does not replicate new databases.
+    fn add_lineage(&mut self, all: &[(u16, &Facts)]) {
+        if !all.iter().any(|(_, facts)| facts.keeps_new_databases) {
+            return;
+        }
+        let with_data = all.iter().filter(|(_, facts)| !facts.is_witness);
+        let lineages = camps(with_data.map(|(id, facts)| (*id, &facts.system_id)));
+        let why = match difference("their system identifier", &lineages, true) {
+            Some(difference) => format!("because {difference}"),
+            None => "until all members with data are connected and agree; ALTER SYSTEM UPDATE REPLICATION tells which one does not".into(),
+        };
+        self.problems.push(format!(
+            "new databases and logical slots stay on their members, {why}; a member that came by ACCEPT REPLICATION must be replaced, with pgr leave and pgr join"
+        ));
+    }
+
     fn add_member(&mut self, id: u16, facts: &Facts) {
         let (mut problems, mut notes) = (Vec::new(), Vec::new());
         let configuration = &facts.configuration;
@@ -301,6 +317,7 @@ mod tests {
     use super::super::disk::Disk;
     use super::super::facts::{Clock, Slot};
     use super::*;
+    use local_group::libpq::Error;
 
     /// A superuser can read the rules of access.
     fn with_rules(mut facts: Facts) -> Facts {
@@ -455,7 +472,11 @@ mod tests {
 
     #[test]
     fn a_query_that_fails_is_a_problem_also_if_the_role_lacks_the_right() {
-        let problems = |why: &str| Survey([(1, Err(why.into()))].into()).findings().problems;
+        let problems = |why: &str| {
+            Survey([(1, Err(Error::new(why)))].into())
+                .findings()
+                .problems
+        };
         for why in ["XX000: no entry", "42501: permission denied"] {
             assert_eq!(problems(why), [format!("member 1 can't be checked: {why}")]);
         }
@@ -463,18 +484,20 @@ mod tests {
 
     #[test]
     fn a_member_that_turns_all_clients_away_or_only_this_one_is_a_problem() {
-        let with =
-            |why: &str| Survey([(1, Ok(Facts::default())), (2, Err(why.into()))].into()).findings();
-        for why in [
-            "FATAL: sorry, too many clients already",
-            "FATAL: remaining connection slots are reserved for roles with the SUPERUSER attribute",
-            "FATAL: the database system is shutting down",
-            "it does not answer",
+        let with = |error| Survey([(1, Ok(Facts::default())), (2, Err(error))].into()).findings();
+        let coded = |code: &str, why| Error {
+            code: Some(code.into()),
+            ..Error::new(why)
+        };
+        for error in [
+            coded("53300", "FATAL: sorry, too many clients already"),
+            coded("57P03", "FATAL: the database system is shutting down"),
+            crate::members::silence(),
         ] {
-            let problem = format!("member 2 lets no new client in: {why}");
-            assert_eq!(with(why).problems, [problem]);
+            let problem = format!("member 2 lets no new client in: {}", error.message);
+            assert_eq!(with(error).problems, [problem]);
         }
-        let refused = with("FATAL: password authentication failed");
+        let refused = with(coded("28P01", "FATAL: password authentication failed"));
         assert!(refused.problems[0].starts_with("member 2 can't be checked"));
 
         // A superuser still gets in.
@@ -499,7 +522,7 @@ mod tests {
             },
             ..Facts::default()
         };
-        let beside = |first: Facts, second: Result<Facts, String>| {
+        let beside = |first: Facts, second: Result<Facts, Error>| {
             Survey([(1, Ok(with_rules(first))), (2, second.map(with_rules))].into())
                 .findings()
                 .problems
@@ -512,7 +535,7 @@ mod tests {
         assert!(beside(first(), Ok(with(BackupState::Ok, Some(0.0)))).is_empty());
         assert!(beside(with(Off, None), Ok(with(Off, None))).is_empty());
         // This one may have a backup.
-        let unreached = beside(first(), Err("no route".into()));
+        let unreached = beside(first(), Err(Error::new("no route")));
         assert_eq!(unreached, ["member 2 can't be checked: no route"]);
         assert_eq!(
             beside(first(), Ok(with(Failing, None))),

@@ -19,20 +19,19 @@ pub use secrets::Secrets;
 
 use crate::members::Ways;
 use crate::report::{Report, cell};
-use crate::target::Answer;
-use local_group::libpq::Connection;
+use local_group::libpq::{self, Connection};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The answers by the members' numbers.
-pub struct Survey(pub BTreeMap<u16, Answer<Facts>>);
+pub struct Survey(pub BTreeMap<u16, libpq::Result<Facts>>);
 
 impl Survey {
     /// Asks the member of this session, and all others that it reaches within the time.
     pub fn take(session: &mut Connection, report: &Report, ways: &Ways, time: Duration) -> Survey {
         let mut all = ways.ask_others(report, time, Facts::ask);
-        let is_refused = |answer: &Answer<Facts>| {
+        let is_refused = |answer: &libpq::Result<Facts>| {
             answer
                 .as_ref()
                 .is_err_and(|why| facts::admits(why).is_some())
@@ -40,7 +39,7 @@ impl Survey {
         let own = report.own().filter(|_| all.values().any(is_refused));
         let login = own.map(|member| ways.try_login(member));
         let facts = Facts::ask(session, report).map(|facts| Facts { login, ..facts });
-        all.insert(report.member_id, facts);
+        all.insert(report.member_id, facts.map_err(libpq::Error::new));
         Survey(all)
     }
 

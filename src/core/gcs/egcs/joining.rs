@@ -3,7 +3,7 @@
 
 use super::kind;
 use super::log::Member;
-use super::members::{JoinReply, JoinRequest, TOO_OLD};
+use super::members::{JoinReply, JoinRequest};
 use super::node::{Node, RETRY_TICKS};
 use super::ready::conf_change;
 use super::wire::{Change, Frame};
@@ -67,7 +67,7 @@ impl Node {
 
     /// Passes on the leader's refusal. This member itself repeats requests that can be tried again.
     pub(super) fn join_refused(&mut self, connection: u64, reply: Bytes) {
-        if let Ok(reply @ JoinReply::Refused(_)) = JoinReply::decode(reply)
+        if let Ok(reply @ (JoinReply::Refused(_) | JoinReply::Outdated)) = JoinReply::decode(reply)
             && self.joins.contains_key(&connection)
         {
             self.answer(connection, &reply);
@@ -96,7 +96,9 @@ impl Node {
         };
         let request = request.clone();
         if self.is_leader() {
-            if let Err(reply @ JoinReply::Refused(_)) = self.consider_join(request) {
+            if let Err(reply @ (JoinReply::Refused(_) | JoinReply::Outdated)) =
+                self.consider_join(request)
+            {
                 self.answer(connection, &reply);
             }
         } else if let Some(leader) = self.other_leader() {
@@ -136,10 +138,7 @@ impl Node {
             return refuse("the request to join has no address".into());
         }
         if self.raft.store().mark_for(request.gid).is_none() {
-            return refuse(format!(
-                "the copy ends at GID {}, and {TOO_OLD}",
-                request.gid
-            ));
+            return Err(JoinReply::Outdated);
         }
         let is_old = |m: &&Member| {
             m.address.eq_ignore_ascii_case(&request.address) || Some(m.id) == request.replaces

@@ -137,8 +137,8 @@ pub struct JoinRequest {
     pub replaces: Option<MemberId>,
 }
 
-/// Part of a refusal's text that says that another copy can join.
-pub const TOO_OLD: &str = "the group log does not reach back to it; take a new copy";
+/// How the [previous release](crate::release::PREVIOUS) ends its refusal of an outdated copy.
+const OUTDATED: &str = "the group log does not reach back to it; take a new copy";
 
 /// Answer to a [`JoinRequest`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -154,6 +154,8 @@ pub enum JoinReply {
     Refused(String),
     /// The server can't join now. It should ask again, or ask another member.
     Retry(String),
+    /// The group log does not reach back to this copy. A newer one can join.
+    Outdated,
 }
 
 impl JoinRequest {
@@ -210,6 +212,7 @@ impl JoinReply {
                 out.push(2);
                 put_bytes(&mut out, bounded(why).as_bytes());
             }
+            Self::Outdated => out.push(3),
         }
         out.into()
     }
@@ -226,8 +229,12 @@ impl JoinReply {
                     .collect::<Result<_, _>>()?;
                 Self::Accepted { member, members }
             }
-            1 => Self::Refused(f.string(TEXT_BYTES_MAX)?),
+            1 => match f.string(TEXT_BYTES_MAX)? {
+                why if why.ends_with(OUTDATED) => Self::Outdated,
+                why => Self::Refused(why),
+            },
             2 => Self::Retry(f.string(TEXT_BYTES_MAX)?),
+            3 => Self::Outdated,
             _ => return Err(CodecError::Value),
         };
         f.end()?;

@@ -181,6 +181,7 @@ extern bool pgr_check_log_keep_size(int *newval, void **extra, GucSource source)
 extern void pgr_assign_read_after(const char *newval, void *extra);
 extern const char *pgr_show_last_gid(void);
 extern const char *pgr_show_resync(void);
+extern const char *pgr_show_keeps_data(void);
 
 /* Checks the value of a setting that only earlier releases have. */
 extern bool pgr_check_retired(const char *name, const char *value, GucSource source);

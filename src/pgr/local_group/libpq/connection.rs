@@ -9,6 +9,8 @@ use std::ptr::{self, NonNull};
 use std::str::FromStr;
 
 const CONNECTION_OK: c_int = 0;
+const CONNECTION_BAD: c_int = 1;
+const PQERRORS_VERBOSE: c_int = 2;
 const PGRES_COMMAND_OK: c_int = 1;
 const PGRES_TUPLES_OK: c_int = 2;
 const PGRES_COPY_OUT: c_int = 3;
@@ -50,11 +52,7 @@ impl Connection {
         };
         match Connection::open(&at_once) {
             // A pooler, or a server without replication, refuses the option.
-            Err(e)
-                if ["options", "replication_consistency"]
-                    .iter()
-                    .any(|word| e.message.contains(word)) =>
-            {
+            Err(e) if e.code.is_some() && !e.refuses_login() && !e.refuses_all() => {
                 Connection::open(conninfo)
             }
             opened => opened,
@@ -68,18 +66,26 @@ impl Connection {
             .with("fallback_application_name", "pgr");
         let string = c_string(&conninfo.to_text())?;
         // SAFETY: the string lives during the call.
-        let raw = NonNull::new(unsafe { (libpq.PQconnectdb)(string.as_ptr()) });
+        let raw = NonNull::new(unsafe { (libpq.PQconnectStart)(string.as_ptr()) });
         let raw = raw.ok_or_else(|| Error::new("out of memory"))?;
         let mut connection = Connection { libpq, raw };
         // SAFETY: the connection exists until it is dropped, also if it has failed.
         unsafe {
+            (libpq.PQsetNoticeProcessor)(raw.as_ptr(), ignore_notice, ptr::null_mut());
+            // libpq tells the SQLSTATE of a login only in a verbose message, and only a connection
+            // that exists can ask for those. Unlike `PQconnectPoll`, a reset heeds
+            // `connect_timeout`.
+            let usual = (libpq.PQsetErrorVerbosity)(raw.as_ptr(), PQERRORS_VERBOSE);
+            if (libpq.PQstatus)(raw.as_ptr()) != CONNECTION_BAD {
+                (libpq.PQreset)(raw.as_ptr());
+            }
             if (libpq.PQstatus)(raw.as_ptr()) != CONNECTION_OK {
                 return Err(Error {
                     needs_password: (libpq.PQconnectionNeedsPassword)(raw.as_ptr()) != 0,
-                    ..connection.error()
+                    ..Error::of_verbose(&connection.error().message)
                 });
             }
-            (libpq.PQsetNoticeProcessor)(raw.as_ptr(), ignore_notice, ptr::null_mut());
+            (libpq.PQsetErrorVerbosity)(raw.as_ptr(), usual);
         }
         // A database's default role or session user would take a superuser's rights. Others may
         // need theirs.

@@ -59,7 +59,9 @@ functions! {
     PQconninfo(*mut PGconn) -> *mut PQconninfoOption;
     PQconninfoFree(*mut PQconninfoOption);
     PQping(*const c_char) -> c_int;
-    PQconnectdb(*const c_char) -> *mut PGconn;
+    PQconnectStart(*const c_char) -> *mut PGconn;
+    PQreset(*mut PGconn);
+    PQsetErrorVerbosity(*mut PGconn, c_int) -> c_int;
     PQfinish(*mut PGconn);
     PQstatus(*const PGconn) -> c_int;
     PQerrorMessage(*const PGconn) -> *const c_char;

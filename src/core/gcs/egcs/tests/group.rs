@@ -126,10 +126,7 @@ fn join_is_refused_when_the_log_does_not_reach_back() {
         c.settle();
     }
     let refused = c.join_with(id(1), 9, Gid(3)).unwrap_err();
-    let JoinReply::Refused(why) = refused else {
-        panic!("{refused:?}");
-    };
-    assert!(why.contains("take a new copy"), "{why}");
+    assert_eq!(refused, JoinReply::Outdated);
 }
 
 /// The removed member knows no leader, so it sends nothing.

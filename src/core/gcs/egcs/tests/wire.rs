@@ -200,6 +200,7 @@ proptest! {
             JoinReply::Accepted { member: m.id, members: vec![m.clone()] },
             JoinReply::Refused(text.clone()),
             JoinReply::Retry(text.clone()),
+            JoinReply::Outdated,
         ] {
             prop_assert_eq!(JoinReply::decode(reply.encode()), Ok(reply));
         }
@@ -333,4 +334,12 @@ fn golden_record() {
     assert_eq!(out, expected);
     let mut f = Fields::new(out.into());
     assert_eq!(Entry::decode(&mut f).unwrap().term, 3);
+}
+
+#[test]
+fn the_previous_release_refuses_an_outdated_copy_by_a_text() {
+    let why =
+        "the copy ends at GID 3, and the group log does not reach back to it; take a new copy";
+    let sent = JoinReply::Refused(why.into()).encode();
+    assert_eq!(JoinReply::decode(sent), Ok(JoinReply::Outdated));
 }
