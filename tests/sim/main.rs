@@ -409,7 +409,7 @@ fn trust_in_a_system_is_caught() {
     );
     caught(
         Plant::TrustsMessages,
-        147,
+        550,
         &[
             "another message",
             "other content",

@@ -213,12 +213,15 @@ impl World {
         match reply {
             JoinReply::Accepted { member, .. } => server.accepted(&mut self.ctx, member),
             JoinReply::Retry(_) => {}
-            JoinReply::Outdated => {
-                assert!(self.ctx.scenario.may_outdate(), "site {site} is outdated");
-                self.ctx.trace(|| format!("site {site} is outdated"));
+            // The former self of an outdated site may still count as connected.
+            JoinReply::Outdated | JoinReply::Refused(_) if self.ctx.scenario.may_outdate() => {
+                self.ctx
+                    .trace(|| format!("site {site} is refused: {reply:?}"));
                 self.ctx.later(100, Happening::CopyAgain { site, life });
             }
-            JoinReply::Refused(why) => panic!("site {site} is refused: {why}"),
+            JoinReply::Outdated | JoinReply::Refused(_) => {
+                panic!("site {site} is refused: {reply:?}")
+            }
         }
     }
 }
