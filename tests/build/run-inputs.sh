@@ -107,12 +107,18 @@ ready_when_online() {
 }
 step "the service and pgr wait are ready only when the member is online" ready_when_online
 
-# What is left when a machine fails between the first database and the others.
+# A machine fails between the first database and the last one, for which an open transaction makes the group wait.
+# shellcheck disable=SC2016
 resumed() {
-	crash d && attempt d bash -ec 'rm -rf data; . ../trusting
-		pg_ctl -D data -l first.log -o "-c replication_gcs=egcs:listen=10.0.0.4:7501" start; createdb -U postgres app
-		psql -U postgres -c "ALTER DATABASE postgres START REPLICATION IN GROUP half"
-		pgr wait -D data; touch data/pgr.forming' && refused 'the member is joining' on d pgr wait -D data --timeout 0 &&
+	crash d && attempt d timeout 120 bash -ec 'rm -rf data; . ../trusting; export PGUSER=postgres
+		pg_ctl -D data -l first.log -o "-c replication_gcs=egcs:listen=10.0.0.4:7501" start; createdb app
+		counts() { until [ "$(psql -Atc "SELECT count(*) FROM $2")" = "$1" ]; do sleep 0.1; done; }
+		psql app -c "CREATE TABLE held (); SELECT pg_sleep(600)" &
+		counts 1 "pg_stat_activity WHERE backend_xid IS NOT NULL AND wait_event = \$\$PgSleep\$\$"
+		psql -c "ALTER SYSTEM START REPLICATION IN GROUP half" &
+		counts 2 pg_stat_replication_databases; touch data/pgr.forming
+		pg_ctl -D data -l first.log -m immediate restart' &&
+		eventually refused 'the member is joining' on d pgr wait -D data --timeout 0 &&
 		attempt d pg_ctl -D data stop || return 1
 	member() { on "$1" pgr run -D data --advertise 10.0.0.4:7501 --group half --form; }
 	boot d && says d 'member 1 of group half is online' && gives 3 ask d 'SELECT count(*) FROM pg_stat_replication_databases'
