@@ -9,6 +9,8 @@ use crate::settings::setting;
 use crate::wire::{self, FAR, NEAR};
 use local_group::server::{StopMode, wait_closely};
 use local_group::{Account, Server, status};
+use pgr_core::datadir::join_signal;
+use pgr_core::gcs::options::DEFAULT_SECRET;
 use postgres::Client;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -273,6 +275,10 @@ fn make_group(members: &[Server], data: Data) {
             "pg_basebackup",
             &["-D", &folder, "-d", &from, "-c", "fast"],
         ));
+        let secret = member.data.join(DEFAULT_SECRET);
+        std::fs::copy(first.data.join(DEFAULT_SECRET), &secret).expect("the group's secret");
+        done(member.account.own(&secret));
+        std::fs::write(member.data.join(join_signal::NAME), "").expect("the signal to join");
         let (port, gcs, seed) = (member.port, gcs(member), first.port + GROUP_PORT_OFFSET);
         done(member.configure(&format!(
             "port = {port}\nreplication_gcs = '{gcs};seeds={FAR}:{seed}'\n"
