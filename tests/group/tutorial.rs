@@ -260,7 +260,7 @@ fn follow(page: &str, least_steps: usize) {
             sessions.insert(prompt, session);
             continue;
         }
-        let (printed, has_succeeded) = match *prompt {
+        let (mut printed, has_succeeded) = match *prompt {
             // These show a state that takes a moment to come about. A reader would ask again.
             Some(SHELL) if command.starts_with("pgr status") || command.contains("pg_stat_") => {
                 let mut last = Vec::new();
@@ -281,6 +281,8 @@ fn follow(page: &str, least_steps: usize) {
             None => sessions[waiting.take().expect("a session that waits")].answer(),
         };
         assert!(has_succeeded, "{command}: {printed:#?}");
+        // Only a slow machine gets these.
+        printed.retain(|line| !line.starts_with("pgr: still at it after"));
         if command.starts_with("pgr verify") {
             assert_eq!(outline(&printed), outline(shown), "{printed:#?}");
         } else {
