@@ -38,6 +38,9 @@ pub struct Record {
     is_prefetched: bool,
     /// Whether it was taken under a loan, and its home does not know of it yet.
     is_unreported: bool,
+    /// Whether it travels with a changeset (`manager/enclosed.rs`). It is not granted, so only the
+    /// commits of this member heed it.
+    is_enclosed: bool,
 }
 
 impl Record {
@@ -236,7 +239,7 @@ impl Table<'_> {
 
     /// Slots of the sessions that hold a key, with their modes.
     pub fn holders(&self, key: Key) -> impl Iterator<Item = (u32, Mode)> {
-        self.chain(key).map(|(_, r)| (r.slot, r.mode))
+        (self.chain(key).filter(|(_, r)| !r.is_enclosed)).map(|(_, r)| (r.slot, r.mode))
     }
 
     /// Whether this member is the home of a space.
@@ -248,8 +251,8 @@ impl Table<'_> {
     /// Whether a session uses this lock, or one that covers it.
     #[must_use]
     pub fn holds(&self, slot: u32, lock: Lock) -> bool {
-        (self.chain(lock.key))
-            .any(|(_, r)| r.slot == slot && !r.is_prefetched && r.mode.covers(lock.mode))
+        let used = (self.chain(lock.key)).filter(|(_, r)| !r.is_prefetched && !r.is_enclosed);
+        (used.map(|(_, r)| r)).any(|r| r.slot == slot && r.mode.covers(lock.mode))
     }
 
     /// The prefetched lock of a session that can stand for this one. It is no stronger for other
@@ -373,6 +376,11 @@ impl Table<'_> {
         lists.round
     }
 
+    /// Records a row lock that is about to travel with its changeset.
+    pub fn enclose(&mut self, slot: u32, lock: Lock) {
+        self.link(slot, lock, false).is_enclosed = true;
+    }
+
     /// Lets a session commit, unless another one commits that has one of its rows in a conflicting
     /// mode. Only equal rows without a key can be held so. Returns the GID that it must see first.
     pub fn begin_commit(&mut self, slot: u32) -> Option<Gid> {
@@ -381,10 +389,10 @@ impl Table<'_> {
             .listed(self.lists[slot as usize].rows)
             .map(Record::lock)
         {
-            let is_rival = |(holder, mode): (u32, Mode)| {
-                holder != slot && self.lists[holder as usize].commits && mode.conflicts(lock.mode)
+            let is_rival = |(_, r): (u32, &Record)| {
+                r.slot != slot && self.lists[r.slot as usize].commits && r.mode.conflicts(lock.mode)
             };
-            if self.holders(lock.key).any(is_rival) {
+            if self.chain(lock.key).any(is_rival) {
                 return None;
             }
             gid = gid.max(self.last_gid(&[lock]));
@@ -466,7 +474,7 @@ impl Table<'_> {
         let lock = record.lock();
         // The next holder may be of this member, under a loan.
         self.note_gid(lock, gid);
-        if self.served(record.space) == 0 && !record.is_unreported {
+        if self.served(record.space) == 0 && !record.is_unreported && !record.is_enclosed {
             let lists = &mut self.lists[record.slot as usize];
             self.records[at as usize].older = std::mem::replace(&mut lists.released, at);
             lists.released_gid = gid;
@@ -590,6 +598,7 @@ impl Table<'_> {
             mode: lock.mode,
             is_prefetched,
             is_unreported: false,
+            is_enclosed: false,
         };
         record.older = std::mem::replace(self.list(&record), at);
         self.records[record.older as usize].newer = at;
@@ -703,12 +712,13 @@ impl Table<'_> {
         (slots.filter_map(|(slot, lists)| has_any(lists).then_some(slot))).collect()
     }
 
-    /// All locks with their slots; those of rows only if `with_rows`.
+    /// All granted locks with their slots; those of rows only if `with_rows`.
     pub(super) fn all(&self, with_rows: bool) -> impl Iterator<Item = (u32, Lock)> {
         let firsts = (self.lists.iter())
             .flat_map(move |l| [l.objects, l.prefetch, if with_rows { l.rows } else { NONE }]);
         firsts
             .flat_map(|first| self.listed(first))
+            .filter(|record| !record.is_enclosed)
             .filter(move |record| with_rows || !record.space.is_relation())
             .map(|record| (record.slot, record.lock()))
     }

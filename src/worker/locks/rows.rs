@@ -211,10 +211,12 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
             turns::begin(lock, usage)?;
             continue;
         }
+        if has_twins {
+            with(|s| s.transaction.has_twins = true);
+        }
         if has_twins && !is_optimistic() {
             // The group's lock keeps other members away. A lock of the same key on this member was
             // on another row.
-            with(|s| s.transaction.has_twins = true);
             usage.flags |= KEY_WRITES_ONLY;
         }
         captured::key(lock.key.space.0, lock.key.id, usage)?;

@@ -518,6 +518,33 @@ fn sessions_of_one_member_share_out_equal_rows_without_a_key() {
 }
 
 #[test]
+fn an_optimistic_session_fails_no_other_that_has_an_equal_row() {
+    let init =
+        "CREATE TABLE tokens (v int4); INSERT INTO tokens SELECT 1 FROM generate_series(1, 600)";
+    let group = three("optimistic-twins", init);
+    let take =
+        "DELETE FROM tokens WHERE ctid = (SELECT ctid FROM tokens FOR UPDATE SKIP LOCKED LIMIT 1)";
+    // The locks of member 2 travel with its changesets, and those of the leader don't.
+    group.keep_locks_on(1);
+    for member in [2, 1] {
+        let mut optimist = group.client_with(member, "replication_row_locks", "commit");
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for _ in 0..150 {
+                    let outcome = optimist.batch_execute(take);
+                    assert!(["00000", "40001"].contains(&code(&outcome)), "{outcome:?}");
+                }
+            });
+            let mut waits = group.client(member);
+            for _ in 0..150 {
+                assert_eq!(waits.execute(take, &[]).expect("no conflict"), 1);
+            }
+        });
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn rows_and_tables_are_free_as_soon_as_a_large_update_is_rolled_back() {
     support::share_group();
     let table = "CREATE TABLE t (id int4 PRIMARY KEY, v int8); INSERT INTO t SELECT generate_series(1, 20000), 0";

@@ -2,10 +2,12 @@
 //!
 //! Why a session that has waited for its locks never fails because of such a changeset:
 //!
+//! - The origin records them before it sends. Locks exclude members, so a session of the origin may
+//!   have the same key for an equal row. Its commit then waits for this one.
 //! - The leader grants them all or none, and only as their home. It holds them like any others.
 //! - Its decision names the version of the directory, and every member skips a changeset that is
 //!   delivered with another one. So no other home can have granted these locks in between, and the
-//!   origin has nothing to report if a home moves.
+//!   origin does not report them if a home moves.
 //! - The locks end when the leader delivers the message, or another directory.
 //!
 //! The leader may be deposed before its decision is ordered. The origin then sends the same message
@@ -28,7 +30,7 @@ use std::collections::BTreeMap;
 pub(super) struct State(BTreeMap<MessageId, (Owner, Vec<Lock>)>);
 
 impl State {
-    /// Whether a session has such locks. Its member does not know of them.
+    /// Whether a session has such locks. Its member does not know that they are granted.
     pub fn has(&self, session: Owner) -> bool {
         self.0.values().any(|(owner, _)| *owner == session)
     }

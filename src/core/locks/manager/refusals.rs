@@ -13,7 +13,8 @@
 //! - A remote strong lock needs no question, because its rivals are sessions of the same member.
 //!   While it waits for them, it keeps out the readers of the other members. So its session soon
 //!   lets go of it, and asks again.
-//! - No member knows of the locks that its changesets enclose. A request waits for their delivery.
+//! - No member knows whether the locks that its changesets enclose are granted. A request waits for
+//!   their delivery.
 //! - What a silent member holds, and what is withheld after an expulsion, is busy without an
 //!   answer.
 //!

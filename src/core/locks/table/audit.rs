@@ -51,7 +51,7 @@ impl Table<'_> {
     fn audit_record(&self, slot: u32, record: &Record) {
         assert_eq!(record.slot, slot, "{record:?} is in another's list");
         assert!(
-            (self.holders(record.lock().key)).any(|holder| holder == (slot, record.mode)),
+            (self.chain(record.lock().key)).any(|(_, found)| std::ptr::eq(found, record)),
             "{record:?} can't be found by its key"
         );
         assert!(

@@ -13,22 +13,30 @@ const ASKING_COMMITS: u32 = 16;
 
 impl<B: Backend> Locker<B> {
     /// Takes those out of these sorted locks that should travel with the changeset, because their
-    /// home is the leader (`locks/manager/enclosed.rs`).
+    /// home is the leader (`locks/manager/enclosed.rs`), and records them.
     pub async fn enclose(&self, locks: &mut Vec<Lock>) -> Result<Vec<Lock>, B> {
         let asks_first = self.with(|s| {
             let left = s.asks_first.checked_sub(1);
             left.inspect(|left| s.asks_first = *left).is_some()
         });
         let is_few = (1..=ENCLOSED_LOCKS_MAX).contains(&locks.len());
-        if asks_first || !is_few || self.is_borrowing() || self.begin().await?.is_none() {
+        if asks_first || !is_few || self.is_borrowing() {
             return Ok(Vec::new());
         }
-        let me = self.0.slot();
+        let (me, fencing_token) = (self.0.slot(), self.begin().await?);
         Ok(self.with(|s| {
             self.0.with_table(|table| {
-                let round = &mut s.transaction.round;
-                round.get_or_insert_with(|| table.next_round(me));
-                Vec::from_iter(locks.extract_if(.., |lock| table.is_at_leader(lock.key.space)))
+                let has_room = table.prefetch_room(me) >= locks.len();
+                if fencing_token != Some(table.fencing_token()) || !has_room {
+                    return Vec::new();
+                }
+                let t = &mut s.transaction;
+                t.round.get_or_insert_with(|| table.next_round(me));
+                let enclosed = locks.extract_if(.., |lock| table.is_at_leader(lock.key.space));
+                let enclosed = Vec::from_iter(enclosed);
+                enclosed.iter().for_each(|lock| table.enclose(me, *lock));
+                t.rows += enclosed.len() as u32;
+                enclosed
             })
         }))
     }
