@@ -8,7 +8,7 @@ use super::start_error::StartError;
 use super::{rejoin, resolve};
 use crate::datadir::group_file::State;
 use crate::gcs::TICK_MS;
-use crate::gcs::egcs::auth::{self, Handshake, Local, Session};
+use crate::gcs::egcs::auth::{self, HEADER_BYTES, Handshake, Local, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
 use crate::gcs::egcs::recover;
 use crate::gcs::egcs::secret::{AuthError, Secret};
@@ -17,7 +17,7 @@ use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use crate::limits::{KEEPALIVE_TICKS, SECRET_BYTES};
 use crate::moving::transfer::{Frame, GUEST_PREFIX};
 use crate::release;
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -27,6 +27,9 @@ const TICK: Duration = Duration::from_millis(TICK_MS);
 const CONNECT_TICKS: u32 = 10;
 /// Ticks that a seed may take to answer the request. A seed gives up earlier by itself.
 const ANSWER_TICKS: u32 = 300;
+/// Maximum size of an answer. [`crate::limits::MEMBERS_MAX`] members with their addresses need
+/// less.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Ticks between two rounds over the seeds.
 const PAUSE_TICKS: u32 = 5;
 
@@ -462,9 +465,14 @@ impl<'a> Asking<'a> {
 
     fn answer(&mut self, wire: &mut Wire) -> Result<Bytes, Ask> {
         loop {
-            let next = |wire: &mut Wire| take_frame(&mut wire.inbox).transpose();
-            let payload = self.wait(wire, ANSWER_TICKS, true, next)?;
-            let payload = payload.map_err(io::Error::other)?;
+            let header = self.wait(wire, ANSWER_TICKS, true, |wire| {
+                let header = *wire.inbox.first_chunk()?;
+                wire.inbox.advance(HEADER_BYTES);
+                Some(header)
+            })?;
+            let len = auth::length(header).ok();
+            let len = len.filter(|len| *len <= ANSWER_BYTES_MAX);
+            let payload = self.read(wire, len.ok_or(io::Error::other(AuthError::TooLong))?)?;
             if !payload.is_empty() {
                 return Ok(payload);
             }

@@ -8,6 +8,7 @@ use super::listeners::Listeners;
 use super::nonce::Nonces;
 use crate::gcs::egcs::auth::{Handshake, Local};
 use crate::gcs::egcs::kind::{self, ByLibrary};
+use crate::gcs::egcs::members::JoinReply;
 use crate::gcs::egcs::secret::AuthError;
 use crate::gcs::egcs::tls::{Channel, Credentials, Trust};
 use crate::gcs::egcs::wire::Frame;
@@ -194,6 +195,10 @@ impl Peers {
         inputs: &mut Vec<Input>,
     ) {
         if self.has_guest(id) {
+            let bytes = match self.conns[&id].is_of_previous_release() {
+                true => JoinReply::for_previous_release(bytes),
+                false => bytes,
+            };
             self.send_on(id, bytes.into(), backend, inputs);
         }
     }

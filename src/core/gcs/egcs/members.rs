@@ -137,7 +137,8 @@ pub struct JoinRequest {
     pub replaces: Option<MemberId>,
 }
 
-/// How the [previous release](crate::release::PREVIOUS) ends its refusal of an outdated copy.
+/// The [previous release](crate::release::PREVIOUS) has no tag for [`JoinReply::Outdated`]. It
+/// encodes that as a refusal with this end.
 const OUTDATED: &str = "the group log does not reach back to it; take a new copy";
 
 /// Answer to a [`JoinRequest`].
@@ -215,6 +216,16 @@ impl JoinReply {
             Self::Outdated => out.push(3),
         }
         out.into()
+    }
+
+    /// Converts an encoded answer for a server of the [previous release](crate::release::PREVIOUS).
+    pub fn for_previous_release(bytes: Bytes) -> Bytes {
+        match Self::decode(bytes.clone()) {
+            Ok(Self::Outdated) => {
+                Self::Refused(format!("the copy is old, and {OUTDATED}")).encode()
+            }
+            _ => bytes,
+        }
     }
 
     /// Decodes an answer.

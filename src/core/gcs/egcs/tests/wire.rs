@@ -341,5 +341,8 @@ fn the_previous_release_refuses_an_outdated_copy_by_a_text() {
     let why =
         "the copy ends at GID 3, and the group log does not reach back to it; take a new copy";
     let sent = JoinReply::Refused(why.into()).encode();
-    assert_eq!(JoinReply::decode(sent), Ok(JoinReply::Outdated));
+    assert_eq!(JoinReply::decode(sent.clone()), Ok(JoinReply::Outdated));
+    let converted = JoinReply::for_previous_release(JoinReply::Outdated.encode());
+    assert_eq!(converted[0], sent[0], "the tag of a refusal");
+    assert_eq!(JoinReply::decode(converted), Ok(JoinReply::Outdated));
 }
