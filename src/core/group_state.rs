@@ -135,6 +135,3 @@ impl MemberRole {
         all.into_iter().find(|role| *role as u8 == number)
     }
 }
-
-/// The DETAIL with which a failed member refuses a login begins so. `pgr` looks for it.
-pub const HAS_FAILED: &str = "It has failed";

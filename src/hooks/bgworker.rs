@@ -11,7 +11,7 @@ use crate::utility::classify;
 use pgr_core::datadir::diverged;
 use pgr_core::datadir::resync_files::{self, Adoption, locations};
 use pgr_core::datadir::small_bounds;
-use pgr_core::group_state::{GroupState, HAS_FAILED, MemberRole};
+use pgr_core::group_state::{GroupState, MemberRole};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::c_int;
 use std::os::fd::IntoRawFd;
@@ -290,7 +290,7 @@ fn check_open() -> Result<()> {
         GroupState::Failed => {
             let reason = shmem::group().failure.get();
             Err(closed(
-                &format!("{HAS_FAILED} ({reason}) as a member of"),
+                &format!("It has failed ({reason}) as a member of"),
                 other,
             ))
         }

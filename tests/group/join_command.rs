@@ -67,6 +67,14 @@ fn a_join_ends_with_the_cause() {
     fs::write(group.dir.join("secret"), "short").expect("write");
     let (succeeded, text) = add(&mut group, "join", &[]);
     assert!(!succeeded && text.contains("secret"), "{text}");
+
+    // The new server lets this user into no database.
+    group.declare(4, &[Incident::Failure]);
+    let rules = group.dir.join("closed.conf");
+    fs::write(&rules, "host all all all reject\n").expect("write");
+    let closed = format!("hba_file = '{}'", rules.display());
+    let (succeeded, text) = add(&mut group, "join", &["-c", &closed]);
+    assert!(!succeeded && text.contains("It has failed"), "{text}");
 }
 
 #[test]

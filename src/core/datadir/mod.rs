@@ -6,6 +6,7 @@ pub mod configuration;
 pub mod crashes;
 pub mod database_list;
 pub mod diverged;
+pub mod failed;
 pub mod group_file;
 pub mod holds;
 pub mod join_signal;

@@ -15,12 +15,14 @@ const DECLARE: &str = "SET LOCAL event_triggers = off;
         LANGUAGE c AS '$libdir/amcheck', 'verify_heapam'";
 
 /// Expressions and predicates were computed with the settings of the writer, which amcheck lacks.
-/// `indexes.rs` has these. The last column says whether an index compares only values of one length
-/// as `bpchar`. It is null if it compares none so.
-const RELATIONS: &str = "SELECT c.oid, c.oid::regclass::text, relkind = 'i',
-      (SELECT bool_and(atttypid = opcintype AND atttypmod >= 0) FROM pg_attribute JOIN pg_opclass o ON o.oid = indclass[attnum - 1]
-       WHERE attrelid = c.oid AND opcintype = 'bpchar'::regtype)
-    FROM pg_class c LEFT JOIN pg_index ON indexrelid = c.oid JOIN pg_am m ON m.oid = relam
+/// `indexes.rs` has these. The last columns say whether an index compares only values of one length
+/// as `bpchar`, and by which operator classes. They are null if it compares none so.
+const RELATIONS: &str = "SELECT c.oid, c.oid::regclass::text, relkind = 'i', padded.*
+    FROM pg_class c LEFT JOIN pg_index ON indexrelid = c.oid JOIN pg_am m ON m.oid = relam,
+      LATERAL (SELECT bool_and(atttypid = opcintype AND atttypmod >= 0),
+          string_agg(format('v %s.%I', opcnamespace::regnamespace, opcname), ', ')
+        FROM pg_attribute JOIN pg_opclass o ON o.oid = indclass[attnum - 1]
+        WHERE attrelid = c.oid AND opcintype = 'bpchar'::regtype) padded
     WHERE (c.oid >= 16384 OR relname ^@ 'pg_largeobject') AND relpersistence <> 't' AND relkind IN ('r', 'm', 't', 'i')
       AND (amname = 'heap' OR amname = 'btree' AND indisvalid AND indexprs IS NULL AND indpred IS NULL) ORDER BY 2";
 
@@ -29,9 +31,14 @@ const RELATIONS_AT_ONCE: usize = 32;
 /// SQLSTATEs of damaged data and of a damaged index.
 const FAULTS: [&str; 2] = ["XX001", "XX002"];
 
-/// Why amcheck refuses every B-tree on `bpchar` that a release before 18.7 has built. It has no
-/// SQLSTATE of its own, and no translation.
-const DEDUPLICATES: &str = "incorrectly indicates that deduplication is safe";
+/// amcheck refuses a B-tree that may deduplicate if a new one with its operator classes may not.
+/// That holds for those on `bpchar` that a release before 18.7 has built.
+const IS_OUTDATED: &str = "CREATE FUNCTION pg_temp.metapage(text, OUT int4, OUT int4, OUT int8, OUT int8, OUT int8, OUT int8,
+        OUT int8, OUT float8, OUT deduplicates bool) LANGUAGE c STRICT AS '$libdir/pageinspect', 'bt_metap';
+    CREATE TEMPORARY TABLE probe (v bpchar);
+    CREATE INDEX fresh ON pg_temp.probe ($2);
+    SELECT FROM pg_temp.metapage($1::regclass::text) old, pg_temp.metapage('pg_temp.fresh') fresh
+    WHERE old.deduplicates AND NOT fresh.deduplicates";
 const OUTDATED: &str = "it was built before PostgreSQL 18.7";
 
 /// Queries of a relation's OID that return a row for a fault, or raise an error.
@@ -87,16 +94,25 @@ fn check_one(member: usize, client: &mut Connection, relation: &Row, report: &mu
     let (list, text) = match client.query_and_undo(&query).as_deref() {
         Ok([]) => return,
         Ok([fault, ..]) => (&mut report.differences, fault.text(0).to_owned()),
-        Err(e) if e.message.contains(DEDUPLICATES) && relation.is_true(3) => (
-            &mut report.unchecked,
-            format!("{OUTDATED}, so amcheck refuses it until you run REINDEX"),
-        ),
-        Err(e) if e.message.contains(DEDUPLICATES) && relation.get(3).is_some() => (
-            &mut report.differences,
-            format!("{OUTDATED}, and may have wrong trailing spaces; run REINDEX"),
-        ),
+        Err(e) if e.is_any(&FAULTS) && is_outdated(client, relation) => match relation.is_true(3) {
+            true => (
+                &mut report.unchecked,
+                format!("{OUTDATED}, so amcheck refuses it until you run REINDEX"),
+            ),
+            false => (
+                &mut report.differences,
+                format!("{OUTDATED}, and may have wrong trailing spaces; run REINDEX"),
+            ),
+        },
         Err(e) if e.is_any(&FAULTS) => (&mut report.differences, e.to_string()),
         Err(e) => (&mut report.unchecked, e.to_string()),
     };
     list.push(format!("{kind} {name} on member {member}: {text}"));
+}
+
+fn is_outdated(client: &mut Connection, index: &Row) -> bool {
+    index.get(4).is_some_and(|classes| {
+        let query = (IS_OUTDATED.replace("$1", index.text(0))).replace("$2", classes);
+        (client.query_and_undo(&query)).is_ok_and(|rows| !rows.is_empty())
+    })
 }

@@ -6,8 +6,9 @@ use crate::console::programs;
 use local_group::libpq::{Connection, Conninfo, Ping};
 use local_group::scope::FOR_MAINTENANCE;
 use local_group::{LocalGroupError, Result};
-use pgr_core::group_state::HAS_FAILED;
+use pgr_core::datadir::failed;
 use std::fs;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -101,7 +102,7 @@ pub fn await_state(
     };
     let outcome = match (entrances.iter().find_map(open), entrances.first()) {
         (Some(mut session), _) => watch(&mut session, wanted, say),
-        (None, Some(entrance)) => knock(&entrance.clone().with("dbname", database)),
+        (None, Some(entrance)) => knock(&plan.data, &entrance.clone().with("dbname", database)),
         (None, None) => Err("the server listens for no clients".into()),
     };
     outcome.map_err(|why| {
@@ -155,7 +156,7 @@ fn watch(
 
 /// For a server that does not let this user in. A closed database gives its reason before it asks
 /// who connects.
-fn knock(database: &Conninfo) -> std::result::Result<(), String> {
+fn knock(data: &Path, database: &Conninfo) -> std::result::Result<(), String> {
     let begun = Instant::now();
     loop {
         std::thread::sleep(
@@ -167,11 +168,8 @@ fn knock(database: &Conninfo) -> std::result::Result<(), String> {
         if ping == Ping::Open {
             return Ok(());
         }
-        if let Err(refusal) = Connection::open(database)
-            && (refusal.message.contains(HAS_FAILED)
-                || ping == Ping::Silent
-                || begun.elapsed() > TIMEOUT)
-        {
+        let is_over = failed::is_set(data) || ping == Ping::Silent || begun.elapsed() > TIMEOUT;
+        if is_over && let Err(refusal) = Connection::open(database) {
             return Err(refusal.message);
         }
     }

@@ -13,6 +13,7 @@ mod list;
 mod moment;
 mod plan;
 mod reach;
+mod records;
 mod repository;
 mod request;
 mod restore;

@@ -2,19 +2,21 @@
 //! archived last, and still lack commits that others have.
 
 use super::moment::Moment;
+use super::records;
 use super::repository::Repository;
 use super::stanza::{Backup, Stanza};
 use crate::new_member::{during, program};
 use crate::run::children;
 use local_group::Result;
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::Path;
 use std::process::Command;
 
 /// The length of a segment's name.
 const NAME_BYTES: usize = 24;
 const TIMELINE_BYTES: usize = 8;
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
 /// The record of a replicated commit.
 #[derive(PartialEq, Eq, Debug)]
@@ -87,14 +89,15 @@ impl Reader<'_> {
                 .and_then(|mut copy| io::copy(&mut content, &mut copy))
                 .map_err(during(&step))?;
         }
+        let Some(arguments) = self.whole_records(pair).map_err(during(&step))? else {
+            return Ok(Vec::new());
+        };
         let mut dump = program("pg_waldump")?;
         dump.args(["--rmgr=Transaction", "--path"])
             .arg(self.scratch);
-        dump.args(pair.iter().map(|(name, _)| name))
-            .env("TZ", "UTC")
-            .env("LC_ALL", "C");
+        dump.args(arguments).env("TZ", "UTC").env("LC_ALL", "C");
         let dumped = children::capture(&step, &mut dump, None)?;
-        if !dumped.status.success() && !is_end_of_wal(&dumped.stderr) {
+        if !dumped.status.success() {
             let why = format!(
                 "segment {}: {} ({})",
                 pair[0].0, dumped.stderr, dumped.status
@@ -107,6 +110,30 @@ impl Reader<'_> {
         Ok(Vec::from_iter(lines.filter_map(|line| {
             Commit::parse(&String::from_utf8_lossy(&line))
         })))
+    }
+
+    /// The arguments with which `pg_waldump` reads the whole records of the first of these
+    /// segments, and of the second if it is the next one. `None` if there are no such records.
+    fn whole_records(&self, pair: &[(&str, &str)]) -> io::Result<Option<[String; 3]>> {
+        let open = |name: &str| File::open(self.scratch.join(name));
+        let first = open(pair[0].0)?;
+        let bytes = first.metadata()?.len();
+        let no_segment = || io::Error::other(format!("{} is no whole segment", pair[0].0));
+        let (timeline, start) = place(pair[0].0, bytes).ok_or_else(no_segment)?;
+        let end = match pair.get(1) {
+            Some((next, _)) if place(next, bytes) == Some((timeline, start + bytes)) => {
+                records::end(first.chain(open(next)?))?
+            }
+            _ => records::end(first)?,
+        };
+        let lsn = |lsn: u64| format!("{:X}/{:X}", lsn >> 32, lsn as u32);
+        Ok(end.map(|end| {
+            [
+                format!("--timeline={timeline}"),
+                format!("--start={}", lsn(start)),
+                format!("--end={}", lsn(start + end)),
+            ]
+        }))
     }
 }
 
@@ -154,12 +181,11 @@ fn number(lsn: &str) -> Option<[u32; 2]> {
     ])
 }
 
-/// Whether `pg_waldump` has failed only for want of records: no whole one begins in the segments,
-/// zeros follow the last one, or the archive has a gap between the segments.
-fn is_end_of_wal(error: &str) -> bool {
-    error.contains("could not find a valid record after")
-        || error.contains("could not find file")
-        || error.contains("invalid record length at") && error.ends_with("got 0")
+/// The timeline of a segment of so many bytes, and the LSN at which it begins.
+fn place(name: &str, bytes: u64) -> Option<(u64, u64)> {
+    let part = |n: usize| u64::from_str_radix(name.get(n * 8..n * 8 + 8)?, 16).ok();
+    let start = (part(1)? << 32).checked_add(part(2)?.checked_mul(bytes)?)?;
+    (bytes >= SEGMENT_BYTES_MIN && bytes.is_power_of_two()).then_some((part(0)?, start))
 }
 
 /// The segment in a file of the archive, whose name goes on with a checksum.
