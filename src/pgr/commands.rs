@@ -71,7 +71,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
             options.pgbench_scale = pgbench_scale;
             options.configuration = config.join("\n");
             let group = LocalGroup::up(&dir.dir, &options, &mut progress())?;
-            println!(
+            outln!(
                 "The group is online. Connect with\n{}",
                 group.how_to_connect()
             );
@@ -133,12 +133,12 @@ pub fn run(command: Command) -> Result<ExitCode> {
             let group = LocalGroup::open(&m.dir.dir)?;
             let server = group.member(m.member)?;
             if server.pid().is_some() {
-                println!("member {} is running already", m.member);
+                outln!("member {} is running already", m.member);
             } else {
                 server.start(START_TIMEOUT)?;
             }
             status::wait_started(server, START_TIMEOUT, |failure| {
-                println!(
+                outln!(
                     "member {} has failed, and tries to recover: {failure}",
                     m.member
                 );
@@ -148,7 +148,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
                 .and_then(|mut session| session.query_one(&format!("SHOW {}", drain::SETTING)));
             if drains.is_ok_and(|row| row.text(0) == "on") {
                 let (number, data) = (m.member, server.data.display());
-                println!("member {number} is drained; `pgr drain --undo -D {data}` ends that");
+                outln!("member {number} is drained; `pgr drain --undo -D {data}` ends that");
             }
         }
         Command::Pause(m) => LocalGroup::open(&m.dir.dir)?
@@ -176,7 +176,7 @@ fn stop(server: &Server) -> Result<()> {
     let login = Some("user=postgres dbname=postgres");
     let target = TargetServer::new(Some(server.data.clone()), login)?.in_one_session();
     if let Some(departure) = Departure::ask(&target) {
-        departure.see_off(&target, departure.deadline(), |news| println!("{news}"));
+        departure.see_off(&target, departure.deadline(), |news| outln!("{news}"));
     }
     server.stop(StopMode::Fast)
 }

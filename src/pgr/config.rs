@@ -30,7 +30,7 @@ pub fn run(action: ConfigAction) -> Result<()> {
         ConfigAction::Get { name, server } => {
             let all = settings(open(server)?)?;
             let row = find(&all, &name).ok_or_else(|| wrong(&name, "the group has no value"))?;
-            println!("{}", row.text(1).trim_end_matches('\n'));
+            outln!("{}", row.text(1).trim_end_matches('\n'));
         }
         ConfigAction::Set {
             name,
@@ -91,15 +91,15 @@ fn set(server: OneServer, name: &str, value: &str) -> Result<()> {
     let all = settings(session).unwrap_or_default();
     match find(&all, name).map(|row| row.text(2)) {
         Some("pending restart") => print_restart(name),
-        Some("overridden") => println!("this member has its own value of {name}, which wins"),
-        Some("not applied") => println!("this member has not applied {name}: see `pgr status`"),
+        Some("overridden") => outln!("this member has its own value of {name}, which wins"),
+        Some("not applied") => outln!("this member has not applied {name}: see `pgr status`"),
         _ => {}
     }
     Ok(())
 }
 
 fn print_restart(name: &str) {
-    println!("{name} needs a restart: run `pgr restart --pending`");
+    outln!("{name} needs a restart: run `pgr restart --pending`");
 }
 
 /// Splits a list as the server does in a configuration file. It `folds` names outside of double
@@ -146,7 +146,7 @@ fn show(all: &[Row]) {
     let is_text = |row: &&Row| File::of_rules(row.text(0).as_bytes()).is_some();
     let (rules, parameters): (Vec<_>, Vec<_>) = all.iter().partition(is_text);
     if parameters.is_empty() {
-        println!("the group has no parameters");
+        outln!("the group has no parameters");
     } else {
         let mut table = vec![["name", "status", "setting"].map(String::from).to_vec()];
         let cells = |row: &&Row| [0, 2, 1].map(|i| row.text(i).to_owned()).to_vec();
@@ -155,6 +155,6 @@ fn show(all: &[Row]) {
     }
     for row in rules {
         let (name, text) = (row.text(0), row.text(1).trim_matches(['\r', '\n']));
-        println!("\n{name}.conf, {}:\n{text}", row.text(2));
+        outln!("\n{name}.conf, {}:\n{text}", row.text(2));
     }
 }

@@ -1,9 +1,9 @@
 //! What several commands share: where the programs are, and what they print.
 
 use local_group::{LocalGroupError, Result, report};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use std::io::Write as _;
-use std::os::fd::AsFd as _;
+use std::fmt;
+use std::io::{self, Write as _};
+use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -27,60 +27,77 @@ pub fn programs() -> Result<PathBuf> {
     reason = "the standard library always runs those handlers"
 )]
 pub fn exit(code: ExitCode) -> ! {
-    let _ = std::io::stdout().flush();
+    let _ = io::stdout().flush();
     // SAFETY: this only makes a system call.
     unsafe { nix::libc::_exit((code != ExitCode::SUCCESS).into()) }
 }
 
-/// Lets a command end without a word when its reader has had enough, as in `pgr status | head -1`.
-/// The default action of SIGPIPE would also end it when a server or a child goes away.
-pub fn end_quietly_without_reader() {
-    let usual = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        let stdout = std::io::stdout();
-        let mut watched = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
-        // Only the lack of a reader is reported without being asked for.
-        if poll(&mut watched, PollTimeout::ZERO) != Ok(1) {
-            usual(panic);
+/// Like `print!`, but a failure to write ends the command by [`with_output`].
+macro_rules! out {
+    ($($part:tt)*) => { $crate::console::write(format_args!($($part)*)) };
+}
+
+/// Like `out!`, for a line.
+macro_rules! outln {
+    () => { out!("\n") };
+    ($($part:tt)*) => { out!("{}\n", format_args!($($part)*)) };
+}
+
+/// Unwinds after a failure, so that the command stops what it has started.
+pub fn write(text: fmt::Arguments<'_>) {
+    if let Err(error) = io::stdout().write_fmt(text) {
+        panic::resume_unwind(Box::new(error));
+    }
+}
+
+/// Runs a command. It ends without a word when its reader has had enough, as in
+/// `pgr status | head -1`. The default action of SIGPIPE would also end it when a server or a child
+/// goes away.
+pub fn with_output(command: impl FnOnce() -> Result<ExitCode>) -> Result<ExitCode> {
+    panic::catch_unwind(AssertUnwindSafe(command)).unwrap_or_else(|cause| {
+        match cause.downcast::<io::Error>() {
+            Ok(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::FAILURE),
+            Ok(error) => Err(LocalGroupError::new("writing the output", error)),
+            Err(cause) => panic::resume_unwind(cause),
         }
-    }));
+    })
 }
 
 /// Returns a function that prints what is being done, with the time since the start.
 pub fn progress() -> impl FnMut(&str) {
     let start = Instant::now();
-    move |text| println!("[{:6.1} s] {text}", start.elapsed().as_secs_f64())
+    move |text| outln!("[{:6.1} s] {text}", start.elapsed().as_secs_f64())
 }
 
 /// Prints the result of a comparison. The exit code says whether the members are equal.
 pub fn print_report(report: &report::Report) -> ExitCode {
     for line in &report.differences {
-        println!("{line}");
+        outln!("{line}");
     }
     let what = format!(
         "{} members, {} tables, {} rows, {} sequences, as of GID {}",
         report.members, report.tables, report.rows, report.sequences, report.gid
     );
     for what in &report.local {
-        println!("not replicated: {what}");
+        outln!("not replicated: {what}");
     }
     for what in &report.unchecked {
-        println!("not checked: {what}");
+        outln!("not checked: {what}");
     }
     for member in &report.unreached {
-        println!("not compared: {member}");
+        outln!("not compared: {member}");
     }
     if report.differences.is_empty() && !report.unreached.is_empty() {
-        println!("identical as far as reached: {what}");
+        outln!("identical as far as reached: {what}");
         ExitCode::FAILURE
     } else if report.differences.is_empty() && !report.unchecked.is_empty() {
-        println!("identical as far as checked: {what}");
+        outln!("identical as far as checked: {what}");
         ExitCode::FAILURE
     } else if report.differences.is_empty() {
-        println!("identical: {what}");
+        outln!("identical: {what}");
         ExitCode::SUCCESS
     } else {
-        println!("DIFFERENT: {what}");
+        outln!("DIFFERENT: {what}");
         ExitCode::FAILURE
     }
 }

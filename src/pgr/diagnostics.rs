@@ -42,7 +42,7 @@ pub fn print(entry: Entry) -> Result<()> {
     let Entry { mut session, ways } = entry;
     let mut report = Report::ask(&mut session).map_err(during("asking the server"))?;
     report.failure = report.failure.map(|_| LEFT_OUT.into());
-    println!("pgr {}\n{}", env!("CARGO_PKG_VERSION"), report.summary());
+    outln!("pgr {}\n{}", env!("CARGO_PKG_VERSION"), report.summary());
     print_table(&report.table());
     let survey = Survey::take(&mut session, &report, &ways, TIMEOUT);
     let mut findings = survey.findings();
@@ -55,7 +55,7 @@ pub fn print(entry: Entry) -> Result<()> {
     );
     for (id, text) in members {
         let text = text.unwrap_or_else(|why| format!("not reached: {}", why.message));
-        println!("\n# member {id}\n{}", text.trim_end());
+        outln!("\n# member {id}\n{}", text.trim_end());
     }
     Ok(())
 }

@@ -37,9 +37,9 @@ pub fn drain(target: &TargetServer, grace: Duration, timeout: Duration, force: b
     if let Some(id) = step_back(&target, grace, timeout, force)? {
         let left = timeout.saturating_sub(begun.elapsed());
         if let Err(why) = await_transactions(&target.of_member(id), left) {
-            println!("a stop would have to wait for transactions: {why}");
+            outln!("a stop would have to wait for transactions: {why}");
         }
-        println!("member {id} is drained");
+        outln!("member {id} is drained");
     }
     Ok(())
 }
@@ -64,7 +64,7 @@ pub fn step_back(
     let report = await_turn(&target)?;
     let (id, was_drained) = (report.member_id, report.state.starts_with("drain"));
     if !has_duties(&report) {
-        println!(
+        outln!(
             "member {id} is {}, and has nothing to hand over",
             report.state
         );
@@ -100,7 +100,7 @@ pub fn step_back(
             (Err(why), Err(also)) => return Err(during("draining")(format!("{why}; {also}"))),
             (outcome, undone) => undone.and(outcome.map_err(during("draining")))?,
         };
-        println!("member {id} stays in service until another drain has ended");
+        outln!("member {id} stays in service until another drain has ended");
         await_turn(&target)?;
     }
     Ok(Some(id))

@@ -46,7 +46,7 @@ pub fn serve(address: &str, connection: &str) -> Result<()> {
     let bound = listener
         .local_addr()
         .map_err(|e| LocalGroupError::new("listening", e))?;
-    println!("listening on {bound}");
+    outln!("listening on {bound}");
     answer(listener, target)
 }
 

@@ -1,10 +1,14 @@
 //! `pgr`: a command-line tool for groups of patched PostgreSQL servers.
 
+#![deny(clippy::print_stdout)]
+
+#[macro_use]
+mod console;
+
 mod arguments;
 mod commands;
 mod config;
 mod connect;
-mod console;
 mod demo;
 mod diagnostics;
 mod drain;
@@ -36,10 +40,9 @@ use clap::Parser;
 use std::process::ExitCode;
 
 fn main() {
-    console::end_quietly_without_reader();
     let arguments = Arguments::parse();
     let has_log = matches!(arguments.command, Command::Run(_));
-    let code = commands::run(arguments.command).unwrap_or_else(|error| {
+    let code = console::with_output(|| commands::run(arguments.command)).unwrap_or_else(|error| {
         match has_log {
             true => run::tell(&error.to_string()),
             false => eprintln!("pgr: {error}"),

@@ -15,8 +15,7 @@ use crate::status::TIMEOUT;
 use crate::survey::{Backlog, Configuration, Secrets};
 use crate::target::{Answer, RESTART, SUPERVISED, TargetServer};
 use crate::{drain, interrupt, wait};
-use local_group::libpq::Error;
-use local_group::libpq::{Connection, Conninfo};
+use local_group::libpq::{Connection, Conninfo, Error};
 use local_group::{LocalGroupError, Result};
 use std::time::Duration;
 
@@ -47,11 +46,11 @@ pub fn restart(flags: &Restart) -> Result<()> {
         let is_sound =
             |session: &mut Connection| Report::ask(session)?.problems().pop().map_or(Ok(()), Err);
         if let Err(problem) = wait::until(member, TIMEOUT, is_sound) {
-            println!("{problem}");
+            outln!("{problem}");
             break;
         }
     }
-    println!("members restarted: {}", turns.len());
+    outln!("members restarted: {}", turns.len());
     Ok(())
 }
 
@@ -73,7 +72,7 @@ fn plan(target: &TargetServer, flags: &Restart) -> Result<Vec<(u16, TargetServer
     for member in &report.members {
         let id = member.id;
         if member.role == "witness" {
-            println!("member {id} is a witness, and is left out");
+            outln!("member {id} is a witness, and is left out");
             continue;
         }
         let answer = answers
@@ -169,10 +168,10 @@ fn take_turn(id: u16, member: &TargetServer, flags: &Restart) -> Result<()> {
     let force = flags.force;
     let limit = timeout.min(sessions::PLANNED);
     if drain::step_back(member, grace, limit, force)?.is_some() {
-        println!("member {id} is drained");
+        outln!("member {id} is drained");
     }
     if let Some(departure) = Departure::ask(member) {
-        departure.see_off(member, limit, |news| println!("member {id}: {news}"));
+        departure.see_off(member, limit, |news| outln!("member {id}: {news}"));
     }
     let ask = move |session: &mut Connection| request(session, id, force);
     let outcome = interrupt::hold(|| wait::until(member, Duration::ZERO, ask))
@@ -192,7 +191,7 @@ fn take_turn(id: u16, member: &TargetServer, flags: &Restart) -> Result<()> {
         let _ = interrupt::undo();
     }
     interrupt::settle();
-    outcome.map(|_| println!("member {id} is online again"))
+    outcome.map(|_| outln!("member {id} is online again"))
 }
 
 /// Returns the time of the start of the server that is to end.

@@ -40,9 +40,10 @@ pub fn shrink(peers: &str, connection: Option<&str>) -> Result<()> {
         } else {
             alter_at(&mut session, &format!("REMOVE MEMBER NUMBER {}", member.id))?;
         }
-        println!(
+        outln!(
             "member {} at {} is out of the group",
-            member.id, member.address
+            member.id,
+            member.address
         );
         gone = Some(member.id);
     }

@@ -57,14 +57,14 @@ pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
             "not_replicated": local,
             "members": Value::from_iter(report.members.iter().map(member)),
         });
-        println!("{group:#}");
+        outln!("{group:#}");
     } else {
-        println!("{}", report.summary());
+        outln!("{}", report.summary());
         print_table(&report.table());
         print_survey(&survey, &findings);
         local
             .iter()
-            .for_each(|what| println!("not replicated: {what}"));
+            .for_each(|what| outln!("not replicated: {what}"));
     }
     Ok(ExitCode::from(u8::from(!findings.problems.is_empty())))
 }
@@ -261,7 +261,7 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
     let first = members.iter().find_map(|member| member.said.as_ref().ok());
     (findings.notes).extend(first.iter().flat_map(|(report, _)| report.notes()));
     if json {
-        println!(
+        outln!(
             "{:#}",
             Value::from_iter(members.iter().map(|member| member.json(&survey)))
         );
@@ -274,19 +274,19 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
         let local = BTreeSet::from_iter(inspections.iter().flat_map(|one| &one.local));
         local
             .iter()
-            .for_each(|what| println!("not replicated: {what}"));
+            .for_each(|what| outln!("not replicated: {what}"));
     }
     ExitCode::from(u8::from(!findings.problems.is_empty()))
 }
 
 pub fn print_survey(survey: &Survey, findings: &Findings) {
-    println!();
+    outln!();
     print_table(&survey.table());
     for problem in &findings.problems {
-        println!("{problem}");
+        outln!("{problem}");
     }
     for note in &findings.notes {
-        println!("note: {note}");
+        outln!("note: {note}");
     }
 }
 
@@ -300,6 +300,6 @@ pub fn print_table(rows: &[Vec<String>]) {
     for row in rows {
         let pad = |(i, cell): (usize, &String)| format!("{cell:0$}", width(i).unwrap_or_default());
         let cells: Vec<String> = row.iter().enumerate().map(pad).collect();
-        println!("{}", cells.join("  ").trim_end());
+        outln!("{}", cells.join("  ").trim_end());
     }
 }

@@ -3,7 +3,7 @@
 use crate::health::Health;
 use local_group::server::{StopMode, wait_for};
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use support::{TIMEOUT, TestGroup, bin_dir, group};
 
 /// Runs `pgr` in the group's folder. Returns whether it succeeded, and all output.
@@ -31,6 +31,25 @@ pub fn contains(group: &TestGroup, document: &str, part: &str) -> bool {
         .query_one(sql, &[&document, &part])
         .expect(document)
         .get(0)
+}
+
+#[test]
+fn output_that_is_not_taken_ends_a_command_without_a_panic() {
+    let group = group("pgr-output", 1, "");
+    let says = |output: Stdio| {
+        let mut status = Command::new(bin_dir().join("pgr"));
+        status.args(["status", &all_servers(&group, "app")]);
+        let ended = status.stdout(output).output().expect("pgr");
+        assert_eq!(ended.status.code(), Some(1));
+        String::from_utf8_lossy(&ended.stderr).into_owned()
+    };
+    let (_, unread) = std::io::pipe().expect("a pipe");
+    assert_eq!(says(unread.into()), "");
+    let said = says(fs::File::create("/dev/full").expect("a device").into());
+    assert!(
+        said.starts_with("pgr: ") && said.contains("No space"),
+        "{said}"
+    );
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub fn run(seconds: u32, port: u16, dir: Option<PathBuf>) -> Result<ExitCode> {
         Ok(print_report(&report))
     });
     if keep {
-        println!(
+        outln!(
             "The members go on; `pgr status -D {0}`, `pgr down -D {0} --purge`.",
             dir.display()
         );
@@ -37,9 +37,9 @@ pub fn run(seconds: u32, port: u16, dir: Option<PathBuf>) -> Result<ExitCode> {
         group.purge()?;
         let path = bin.display().to_string();
         let path = shlex::try_quote(&path).unwrap_or(path.as_str().into());
-        println!("\nThese commands start a group to play with, and say how to connect to it:\n");
-        println!("    export PATH={path}:$PATH\n    pgr up -D play --port 5501");
-        println!("\n`pgr down -D play --purge` removes that group again.");
+        outln!("\nThese commands start a group to play with, and say how to connect to it:\n");
+        outln!("    export PATH={path}:$PATH\n    pgr up -D play --port 5501");
+        outln!("\n`pgr down -D play --purge` removes that group again.");
     }
     outcome
 }

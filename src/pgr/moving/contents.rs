@@ -31,7 +31,7 @@ pub fn compare(from: &mut MoveSide, to: &mut MoveSide) -> Result<()> {
     if !different.is_empty() {
         return Err(LocalGroupError::new("DIFFERENT", different.join(", ")));
     }
-    println!("identical: {} tables, {rows} rows", tables.len());
+    outln!("identical: {} tables, {rows} rows", tables.len());
     Ok(())
 }
 

@@ -99,7 +99,7 @@ impl Move {
         let (begun, mut said, mut errors) = (Instant::now(), 0, Errors::watch(to)?);
         while let tables @ [first, ..] = &checks::being_copied(from, to)?[..] {
             if std::mem::replace(&mut said, tables.len()) != tables.len() {
-                println!("tables left to copy: {said}, such as {first}");
+                outln!("tables left to copy: {said}, such as {first}");
                 errors.forget()?;
             }
             if let Err(error) = errors.check(&format!("to copy {}", tables.join(", "))) {
@@ -110,7 +110,7 @@ impl Move {
         for mut server in to.servers()? {
             server.execute("ANALYZE")?;
         }
-        println!("all tables are copied, and changes follow");
+        outln!("all tables are copied, and changes follow");
         Ok(())
     }
 
@@ -121,14 +121,14 @@ impl Move {
         }
         for end in [&mut self.from, &mut self.to] {
             let state = if end.is_closed()? { "closed" } else { "open" };
-            println!("{} is {state}", end.flag);
+            outln!("{} is {state}", end.flag);
         }
         self.check_fit()?;
         self.check_unaltered()?;
         let begun = Instant::now();
         self.catch_up()?;
         let (from, to, seconds) = (self.from.flag, self.to.flag, begun.elapsed().as_secs_f64());
-        println!("{to} follows {from}, and is {seconds:.1} s behind");
+        outln!("{to} follows {from}, and is {seconds:.1} s behind");
         Ok(())
     }
 
@@ -143,7 +143,7 @@ impl Move {
                 .and_then(|()| this.to.execute(snapshot))
         })?;
         self.from.open()?;
-        println!(
+        outln!(
             "clients were kept out for {:.1} s",
             begun.elapsed().as_secs_f64()
         );
@@ -198,11 +198,11 @@ impl Move {
             }
             subscribe(from, to, target, false, *runs_as_owner).inspect_err(say_closed)?;
         } else if !to.is_closed()? {
-            println!("--to is open already");
+            outln!("--to is open already");
             return Ok(());
         }
         to.open().inspect_err(say_closed)?;
-        println!(
+        outln!(
             "--to is open; clients were kept out for {:.1} s",
             begun.elapsed().as_secs_f64()
         );

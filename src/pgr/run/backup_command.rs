@@ -119,7 +119,7 @@ fn verify(data: &Data, repository: Repository, source: &RestoreSource) -> Result
     };
     let way = recovery.restore(&plan, source)?;
     let pages = check_pages(&data.path.join(STAGE))?;
-    println!("restored {way}; the server has opened its databases, and {pages}");
+    outln!("restored {way}; the server has opened its databases, and {pages}");
     Ok(())
 }
 

@@ -30,28 +30,29 @@ pub fn list(repository: &Repository, group: Option<&str>, scratch: &Path) -> Res
         .then(|| "it has no such backups".to_owned());
     for stanza in &all {
         let name = &stanza.name;
-        println!(
+        outln!(
             "group {}, member {}, stanza {name}",
-            name.group, name.member
+            name.group,
+            name.member
         );
         let printed = match &stanza.trouble {
             Some(why) => Err(why.clone()),
             None => print_stanza(repository, stanza, scratch).map_err(|e| e.to_string()),
         };
         if let Err(why) = printed {
-            println!("can't be read: {why}");
+            outln!("can't be read: {why}");
             failure = Some(format!("stanza {name} can't be read"));
         } else if stanza.backups.last().is_some_and(|last| last.is_damaged) {
             failure = Some(format!("the last backup of stanza {name} is damaged"));
         }
-        println!();
+        outln!();
     }
     failure.map_or(Ok(()), |why| Err(during("reading the repository")(why)))
 }
 
 fn print_stanza(repository: &Repository, stanza: &Stanza, scratch: &Path) -> Result<()> {
     if stanza.backups.is_empty() {
-        println!("has no backup");
+        outln!("has no backup");
         return Ok(());
     }
     let row = |backup: &Backup| {
@@ -70,9 +71,9 @@ fn print_stanza(repository: &Repository, stanza: &Stanza, scratch: &Path) -> Res
     let mut whole = Vec::new();
     for backup in &stanza.backups {
         match repository.has_files(stanza, backup)? {
-            true if backup.is_damaged => println!("backup {} has a damaged page", backup.label),
+            true if backup.is_damaged => outln!("backup {} has a damaged page", backup.label),
             true => whole.push(backup),
-            false => println!("files of backup {} are gone", backup.label),
+            false => outln!("files of backup {} are gone", backup.label),
         }
     }
     for run in unbroken_runs(repository.archived(stanza, "")?) {
@@ -90,18 +91,18 @@ fn print_stanza(repository: &Repository, stanza: &Stanza, scratch: &Path) -> Res
         .last_commit(&run, first);
         empty(scratch, None).map_err(during("emptying the scratch folder"))?;
         match last?.filter(|last| last.time > first.earliest()) {
-            Some(last) => println!(
+            Some(last) => outln!(
                 "restores to any time from {} until before {}, and to GID {}",
                 first.earliest(),
                 last.time,
                 last.gid
             ),
-            None => println!("restores only the state of {}", first.earliest()),
+            None => outln!("restores only the state of {}", first.earliest()),
         }
     }
     for period in stanza.backups.iter().filter_map(|b| b.misdated.as_ref()) {
         let [from, until] = [period.start, period.end].map(Moment::of_seconds);
-        println!("restores to no time from {from} until {until}, because a clock was wrong");
+        outln!("restores to no time from {from} until {until}, because a clock was wrong");
     }
     Ok(())
 }

@@ -62,7 +62,7 @@ impl Requests {
 /// Returns when the backup is complete.
 pub fn ask_for_backup(target: &TargetServer, is_full: bool) -> Result<()> {
     let news = await_backup(&mut Entry::open(target)?.session, is_full);
-    println!("{}", news.map_err(during("taking a backup"))?);
+    outln!("{}", news.map_err(during("taking a backup"))?);
     Ok(())
 }
 
