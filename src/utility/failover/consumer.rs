@@ -275,9 +275,11 @@ pub fn reads(upto: &mut u64, end_of_wal: &mut Lsn, consumes: bool) -> Result<Lsn
         *upto = failover::locate(&acquired.local, gid, gid, 0)?.lsn.max(own);
     }
     let version = consumes.then(|| acquired.take()).transpose()?;
-    // The slot must pass the request for its own hold, or it would never reach the end.
-    failover::flush()?;
-    *end_of_wal = decoding::flushed();
+    if consumes {
+        // The slot must pass the request for its own hold, or it would never reach the end.
+        failover::flush()?;
+        *end_of_wal = decoding::flushed();
+    }
     acquired.open(Gid::ZERO, 0, version)
 }
 
