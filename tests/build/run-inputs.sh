@@ -110,13 +110,13 @@ step "the service and pgr wait are ready only when the member is online" ready_w
 # A machine fails between the first database and the last one, for which an open transaction makes the group wait.
 # shellcheck disable=SC2016
 resumed() {
-	crash d && attempt d timeout 120 bash -ec 'rm -rf data; . ../trusting; export PGUSER=postgres
+	crash d && attempt d timeout 120 bash -ec "$(declare -f eventually)"'; rm -rf data; . ../trusting; export PGUSER=postgres
 		pg_ctl -D data -l first.log -o "-c replication_gcs=egcs:listen=10.0.0.4:7501" start; createdb app
-		counts() { until [ "$(psql -Atc "SELECT count(*) FROM $2")" = "$1" ]; do sleep 0.1; done; }
-		psql app -c "CREATE TABLE held (); SELECT pg_sleep(600)" &
-		counts 1 "pg_stat_activity WHERE backend_xid IS NOT NULL AND wait_event = \$\$PgSleep\$\$"
+		counts() { [ "$(psql -Atc "SELECT count(*) FROM $2")" = "$1" ]; }
+		coproc psql app; echo "BEGIN; CREATE TABLE held ();" >&"${COPROC[1]}"
+		eventually counts 1 "pg_stat_activity WHERE backend_xid IS NOT NULL AND state ^@ \$\$idle\$\$"
 		psql -c "ALTER SYSTEM START REPLICATION IN GROUP half" &
-		counts 2 pg_stat_replication_databases; touch data/pgr.forming
+		eventually counts 2 pg_stat_replication_databases; touch data/pgr.forming
 		pg_ctl -D data -l first.log -m immediate restart' &&
 		eventually refused 'the member is joining' on d pgr wait -D data --timeout 0 &&
 		attempt d pg_ctl -D data stop || return 1

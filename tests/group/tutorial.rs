@@ -281,8 +281,10 @@ fn follow(page: &str, least_steps: usize) {
             None => sessions[waiting.take().expect("a session that waits")].answer(),
         };
         assert!(has_succeeded, "{command}: {printed:#?}");
-        // Only a slow machine gets these.
-        printed.retain(|line| !line.starts_with("pgr: still at it after"));
+        if command.contains("pgr wait") {
+            // Only a slow machine gets these.
+            printed.retain(|line| !line.starts_with("pgr: still at it after"));
+        }
         if command.starts_with("pgr verify") {
             assert_eq!(outline(&printed), outline(shown), "{printed:#?}");
         } else {
