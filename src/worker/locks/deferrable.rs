@@ -2,7 +2,8 @@
 //!
 //! Helpers don't check such an index, so certification must find duplicates between members. Each
 //! new value gets a key, which is checked against all commits since the group granted the value's
-//! lock. That grant comes before PostgreSQL looks for duplicates.
+//! lock. That grant comes before PostgreSQL looks for duplicates. If PostgreSQL looks again, as it
+//! does after it has found one, only the commits since then count.
 //!
 //! A transaction that has removed a value as often as it has added it makes no duplicate, and a key
 //! for that value could only fail other transactions. So the keys are added only at COMMIT, when
@@ -18,12 +19,46 @@ use std::collections::BTreeMap;
 
 /// What has happened to a value.
 #[derive(Clone, Copy)]
+pub(super) enum Event {
+    Removed,
+    /// A row has got it, or may get it next. There is a GID if the transaction has got the value's
+    /// lock, or has put that off.
+    Added {
+        is_tentative: bool,
+        lock_gid: Option<Gid>,
+    },
+    /// PostgreSQL looks for duplicates again, when the member shows this GID.
+    Checked(Gid),
+}
+
+#[derive(Clone, Copy)]
 pub(super) struct Change {
     pub value: key::Key,
+    pub event: Event,
+}
+
+/// What some events of a value come to.
+#[derive(Clone, Copy, Default)]
+struct Balance {
     /// By how much the number of rows with this value has changed.
-    pub rows: i32,
-    /// The lock GID of the value, if the transaction has got the value's lock with this change.
-    pub lock_gid: Option<Gid>,
+    rows: i32,
+    lock_gid: Option<Gid>,
+}
+
+impl Balance {
+    fn add(&mut self, event: Event) {
+        match event {
+            Event::Removed => self.rows -= 1,
+            Event::Added {
+                is_tentative,
+                lock_gid,
+            } => {
+                self.rows += i32::from(!is_tentative);
+                self.lock_gid = self.lock_gid.or(lock_gid);
+            }
+            Event::Checked(gid) => self.lock_gid = Some(gid),
+        }
+    }
 }
 
 /// The values of a transaction.
@@ -52,19 +87,20 @@ impl Values {
             self.changes.push(change);
             return None;
         }
-        key_of(change.value, change.lock_gid)
+        let mut balance = Balance::default();
+        balance.add(change.event);
+        key_of(change.value, balance.lock_gid)
     }
 
     /// The keys that the changeset still lacks.
     pub fn last_keys(&self) -> Vec<Key> {
-        let mut values: BTreeMap<key::Key, (i32, Option<Gid>)> = BTreeMap::new();
+        let mut values: BTreeMap<key::Key, Balance> = BTreeMap::new();
         for change in &self.changes {
-            let (rows, first) = values.entry(change.value).or_default();
-            (*rows, *first) = (*rows + change.rows, first.or(change.lock_gid));
+            values.entry(change.value).or_default().add(change.event);
         }
         let is_complete = self.changes.len() < bounds::KEYS_EXACT_MAX.get();
-        values.retain(|_, (rows, _)| *rows > 0 || !is_complete);
-        let key = |(value, (_, first))| key_of(value, first);
+        values.retain(|_, balance| balance.rows > 0 || !is_complete);
+        let key = |(value, balance): (_, Balance)| key_of(value, balance.lock_gid);
         values.into_iter().filter_map(key).collect()
     }
 

@@ -3,7 +3,7 @@
 
 use super::locker::{self, LOCKER, run};
 use super::session::{Rollback, check_alone, takes_part, with};
-use super::{advisory, prepared, refusals};
+use super::{advisory, prepared, refusals, rows};
 use crate::capture::prepare;
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
@@ -13,7 +13,6 @@ use crate::pg::{backend, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use crate::process::databases;
 use crate::process::wait::RequiredState;
-use crate::worker::optimistic::is_optimistic;
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::locks::request::WaitPolicy;
@@ -100,7 +99,7 @@ fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
     let (catalog, oid) = ((lock.key.id >> 32) as u32, lock.key.id as u32);
     match (catalog, lock.mode) {
         (sys::RelationRelationId, Mode::RowExclusive)
-            if oid >= FIRST_NORMAL_OID && !is_optimistic() =>
+            if oid >= FIRST_NORMAL_OID && !rows::puts_off() =>
         {
             prepared::before_table(oid, waits)
         }

@@ -1,6 +1,6 @@
 //! Locks of rows and unique keys.
 
-use super::deferrable::Change;
+use super::deferrable::{Change, Event};
 use super::locker::{LOCKER, run};
 use super::session::{takes_part, with};
 use super::{ask, objects, prefetch, prepared, row_queue, turns};
@@ -39,7 +39,13 @@ pub enum Policy {
 /// Whether the session gets the group's lock of a row before it touches that.
 #[must_use]
 pub fn waits() -> bool {
-    shmem::lock_state().has_group() && takes_part() && !is_optimistic()
+    shmem::lock_state().has_group() && takes_part() && !puts_off()
+}
+
+/// Whether the transaction asks for its next rows only at COMMIT. One that can't remember more of
+/// them waits for the rest. Without their locks it could fail a session that has waited.
+pub(super) fn puts_off() -> bool {
+    is_optimistic() && !bounds::KEYS_EXACT_MAX.is_reached_by(with(|s| s.transaction.claims.len()))
 }
 
 /// The relation, if the session waits for the group before it touches its rows.
@@ -184,14 +190,16 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
         return capture();
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
-    if !is_optimistic() {
-        for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
-            change_deferrable(value.lock, is_tentative)?;
+    let puts_off = puts_off();
+    for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
+        match puts_off {
+            true => put_off_deferrable(value.lock, is_tentative)?,
+            false => change_deferrable(value.lock, is_tentative)?,
         }
     }
     if !wanted.is_empty() {
         let locks: smallvec::SmallVec<Lock, 4> = wanted.iter().map(|w| w.lock).collect();
-        if is_optimistic() {
+        if puts_off {
             claim_later(&locks);
         } else {
             // The heap has changed, so what was tried stays.
@@ -214,7 +222,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
         if has_twins {
             with(|s| s.transaction.has_twins = true);
         }
-        if has_twins && !is_optimistic() {
+        if has_twins && !puts_off {
             // The group's lock keeps other members away. A lock of the same key on this member was
             // on another row.
             usage.flags |= KEY_WRITES_ONLY;
@@ -240,7 +248,7 @@ fn change_deferrable(value: Lock, is_tentative: bool) -> Result<()> {
             WaitPolicy::Wait {},
             true,
         )?;
-        return note_value(value, -1, None);
+        return note_value(value, Event::Removed);
     }
     let granted = acquire(&[value], WaitPolicy::Claim {}, true)?;
     match granted {
@@ -250,10 +258,29 @@ fn change_deferrable(value: Lock, is_tentative: bool) -> Result<()> {
             group_locks::set_rechecks_unique(true);
         }
     }
+    let lock_gid = granted.map(|_| captured::now());
     note_value(
         value,
-        (!is_tentative).into(),
-        granted.map(|_| captured::now()),
+        Event::Added {
+            is_tentative,
+            lock_gid,
+        },
+    )
+}
+
+/// As [`change_deferrable`], for a transaction that asks for its locks at COMMIT.
+fn put_off_deferrable(value: Lock, is_tentative: bool) -> Result<()> {
+    if value.mode != Mode::Insert {
+        return note_value(value, Event::Removed);
+    }
+    claim_later(&[value]);
+    let lock_gid = Some(captured::now());
+    note_value(
+        value,
+        Event::Added {
+            is_tentative,
+            lock_gid,
+        },
     )
 }
 
@@ -271,23 +298,18 @@ pub fn before_check(rel: Handle, index: u32, tuple: Tuple) -> Result<()> {
     };
     if rechecks {
         acquire(&[value], WaitPolicy::Wait {}, true)?;
-        note_value(value, 0, Some(captured::now()))?;
     }
     acquire(
         &[of_removal(value, Mode::NoKeyUpdate)],
         WaitPolicy::Wait {},
         false,
-    )
-    .map(drop)
+    )?;
+    note_value(value, Event::Checked(captured::now()))
 }
 
-fn note_value(value: Lock, rows: i32, lock_gid: Option<Gid>) -> Result<()> {
+fn note_value(value: Lock, event: Event) -> Result<()> {
     let (value, subtransaction) = (value.key, transaction::current_subtransaction());
-    let change = Change {
-        value,
-        rows,
-        lock_gid,
-    };
+    let change = Change { value, event };
     match with(|s| s.transaction.deferrable.note(subtransaction, change)) {
         Some(key) => captured::enter().and_then(|()| captured::add_key(key)),
         None => Ok(()),
@@ -295,11 +317,7 @@ fn note_value(value: Lock, rows: i32, lock_gid: Option<Gid>) -> Result<()> {
 }
 
 fn claim_later(locks: &[Lock]) {
-    let count = with(|s| s.transaction.claims.len()) + locks.len();
-    match bounds::KEYS_EXACT_MAX.is_exceeded_by(count) {
-        true => LOCKER.break_cover(),
-        false => with(|s| s.transaction.claims.extend(locks)),
-    }
+    with(|s| s.transaction.claims.extend(locks));
 }
 
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `wait_policy`

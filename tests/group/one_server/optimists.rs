@@ -2,7 +2,7 @@
 
 use super::{TABLE, Waiting, code, everywhere, fails, number, run, session, three, whole};
 use local_group::server::wait_for;
-use pgr_core::limits::LOSSES_BEFORE_WAITING;
+use pgr_core::limits::{KEYS_EXACT_MAX, LOSSES_BEFORE_WAITING};
 use postgres::Client;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use support::{Stop, TIMEOUT, TestGroup};
@@ -122,5 +122,45 @@ fn a_session_that_has_waited_never_fails_for_them() {
         number(&mut group.client(3), "SELECT sum(v) FROM t"),
         committed
     );
+    group.assert_identical();
+}
+
+#[test]
+fn a_deferrable_value_that_it_gives_up_fails_nobody() {
+    let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
+    let group = three("optimists-deferrable", init);
+    for member in [1, 2] {
+        for gives_up in [
+            "DELETE FROM d WHERE id = 1",
+            "UPDATE d SET u = 5 WHERE id = 1",
+            "DELETE FROM d WHERE id = 1; INSERT INTO d VALUES (3, 1); DELETE FROM d WHERE id = 3",
+        ] {
+            group.execute(member, "DELETE FROM d; INSERT INTO d VALUES (1, 1)");
+            let mut optimist = group.optimist(member);
+            run(&mut optimist, &format!("BEGIN; {gives_up}"));
+            let mut waits = session(&group, member, "BEGIN; INSERT INTO d VALUES (2, 1)");
+            run(&mut optimist, "COMMIT");
+            run(&mut waits, "COMMIT");
+        }
+    }
+    // A value that it adds still meets that of another member.
+    let mut optimist = group.optimist(2);
+    run(&mut optimist, "BEGIN; INSERT INTO d VALUES (8, 8)");
+    group.execute(3, "INSERT INTO d VALUES (9, 8)");
+    fails(&mut optimist, "COMMIT", "40001");
+    group.assert_identical();
+}
+
+#[test]
+fn one_with_more_rows_than_it_can_put_off_waits_for_the_rest() {
+    let last = KEYS_EXACT_MAX + 2000;
+    let init = format!("{TABLE} INSERT INTO t SELECT generate_series(11, {last})");
+    let group = three("optimists-large", &init);
+    let hold = format!("BEGIN; UPDATE t SET v = v + 1 WHERE id = {last}");
+    let mut holder = session(&group, 1, &hold);
+    let waiting = Waiting::begin(&group, group.optimist(2), "UPDATE t SET v = v + 1");
+    run(&mut holder, "COMMIT");
+    waiting.ends_with("00000");
+    assert_eq!(number(&mut holder, "SELECT sum(v) FROM t"), last as i64 + 1);
     group.assert_identical();
 }

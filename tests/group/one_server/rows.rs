@@ -194,6 +194,20 @@ fn a_deferrable_value_that_a_transaction_has_given_up_fails_nobody() {
 }
 
 #[test]
+fn a_deferrable_value_whose_duplicate_is_gone_at_its_check_commits() {
+    support::share_group();
+    let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
+    let group = three("deferrable-gone", init);
+    for (member, other) in [(1, 1), (2, 2), (2, 3)] {
+        let checked = "BEGIN; INSERT INTO d VALUES (3, 7); SET CONSTRAINTS ALL IMMEDIATE";
+        let mut first = session(&group, other, checked);
+        let mut second = session(&group, member, "BEGIN; INSERT INTO d VALUES (2, 7)");
+        run(&mut first, "COMMIT; DELETE FROM d WHERE id = 3");
+        run(&mut second, "COMMIT; DELETE FROM d");
+    }
+}
+
+#[test]
 fn a_deferrable_value_counts_again_when_its_removal_is_rolled_back() {
     support::share_group();
     let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
