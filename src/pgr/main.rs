@@ -37,6 +37,7 @@ mod wait;
 
 use arguments::{Arguments, Command};
 use clap::Parser;
+use std::io::Write as _;
 use std::process::ExitCode;
 
 fn main() {
@@ -45,7 +46,8 @@ fn main() {
     let code = console::with_output(|| commands::run(arguments.command)).unwrap_or_else(|error| {
         match has_log {
             true => run::tell(&error.to_string()),
-            false => eprintln!("pgr: {error}"),
+            // There is nobody to tell if this fails, too.
+            false => _ = writeln!(std::io::stderr(), "pgr: {error}"),
         }
         ExitCode::FAILURE
     });

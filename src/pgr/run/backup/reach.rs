@@ -120,18 +120,18 @@ impl Reader<'_> {
         let bytes = first.metadata()?.len();
         let no_segment = || io::Error::other(format!("{} is no whole segment", pair[0].0));
         let (timeline, start) = place(pair[0].0, bytes).ok_or_else(no_segment)?;
-        let end = match pair.get(1) {
+        let whole = match pair.get(1) {
             Some((next, _)) if place(next, bytes) == Some((timeline, start + bytes)) => {
-                records::end(first.chain(open(next)?))?
+                records::whole(first.chain(open(next)?))?
             }
-            _ => records::end(first)?,
+            _ => records::whole(first)?,
         };
         let lsn = |lsn: u64| format!("{:X}/{:X}", lsn >> 32, lsn as u32);
-        Ok(end.map(|end| {
+        Ok(whole.map(|whole| {
             [
                 format!("--timeline={timeline}"),
-                format!("--start={}", lsn(start)),
-                format!("--end={}", lsn(start + end)),
+                format!("--start={}", lsn(start + whole.start)),
+                format!("--end={}", lsn(start + whole.end)),
             ]
         }))
     }

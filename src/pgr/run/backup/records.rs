@@ -1,7 +1,8 @@
-//! Where the whole records of some WAL end. `pg_waldump` fails alike at that end and at damage, so
-//! it is asked only for what lies before. The layout is that of `access/xlog_internal.h`.
+//! Where the whole records of some WAL lie. `pg_waldump` fails alike outside of them and at damage,
+//! so it is asked only for these. The layout is that of `access/xlog_internal.h`.
 
 use std::io::{self, Read};
+use std::ops::Range;
 
 /// Bits of `xlp_info`.
 const FIRST_IS_CONTRECORD: u16 = 1;
@@ -11,10 +12,10 @@ const LONG_HEADER_BYTES: usize = 40;
 const PAGE_BYTES: usize = 8192;
 const ALIGNMENT: usize = 8;
 
-/// The offset behind the last record that begins and ends in these consecutive segments. It judges
-/// nothing: damage before that offset is left to their reader.
-pub fn end(mut wal: impl Read) -> io::Result<Option<u64>> {
-    let (mut page, mut end, mut has_begun) = ([0; PAGE_BYTES], None, false);
+/// The offsets of the records that begin and end in these consecutive segments. It judges nothing:
+/// damage among them is left to their reader.
+pub fn whole(mut wal: impl Read) -> io::Result<Option<Range<u64>>> {
+    let (mut page, mut start, mut end) = ([0; PAGE_BYTES], None, None);
     for offset in (0..).step_by(PAGE_BYTES) {
         match wal.read_exact(&mut page) {
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => break,
@@ -29,15 +30,17 @@ pub fn end(mut wal: impl Read) -> io::Result<Option<u64>> {
         // `xlp_rem_len`, and then `xl_tot_len` of each record. Zeros follow the last one.
         let mut rest = length_at(16).filter(|_| info & FIRST_IS_CONTRECORD != 0);
         while let Some(length @ 1..) = rest.or_else(|| length_at(at)) {
-            has_begun |= rest.take().is_none();
+            if rest.take().is_none() {
+                start.get_or_insert(offset + at as u64);
+            }
             at += length as usize;
-            if has_begun && at <= PAGE_BYTES {
+            if start.is_some() && at <= PAGE_BYTES {
                 end = Some(offset + at as u64);
             }
             at = at.next_multiple_of(ALIGNMENT);
         }
     }
-    Ok(end)
+    Ok(start.zip(end).map(|(start, end)| start..end))
 }
 
 #[cfg(test)]
@@ -61,14 +64,16 @@ mod tests {
 
     #[test]
     fn only_records_that_begin_and_end_count() {
-        let end = |pages: &[Vec<u8>]| end(&*pages.concat()).expect("memory");
-        let zeros = page(0, &[]);
-        assert_eq!(end(&[page(0, &[30, 50]), zeros.clone()]), Some(106));
-        assert_eq!(end(&[page(9000, &[]), page(832, &[]), zeros.clone()]), None);
-        assert_eq!(end(&[page(100, &[9000])]), None);
-        assert_eq!(end(&[page(100, &[40, 9000])]), Some(168));
-        assert_eq!(end(&[page(0, &[9000]), page(832, &[])]), Some(8192 + 856));
-        assert_eq!(end(&[page(0, &[8168])]), Some(8192));
-        assert_eq!(end(&[zeros, page(0, &[30])]), Some(8192 + 54));
+        let whole = |pages: &[Vec<u8>]| whole(&*pages.concat()).expect("memory");
+        let zeros = || page(0, &[]);
+        assert_eq!(whole(&[page(0, &[30, 50]), zeros()]), Some(24..106));
+        assert_eq!(whole(&[page(9000, &[]), page(832, &[]), zeros()]), None);
+        assert_eq!(whole(&[page(100, &[9000])]), None);
+        assert_eq!(whole(&[page(100, &[40, 9000])]), Some(128..168));
+        assert_eq!(whole(&[page(0, &[9000]), page(832, &[])]), Some(24..9048));
+        assert_eq!(whole(&[page(0, &[8168])]), Some(24..8192));
+        // A switch has begun in the segment before.
+        let after_switch = [page(16, &[]), zeros(), page(0, &[30])];
+        assert_eq!(whole(&after_switch), Some(16408..16438));
     }
 }
