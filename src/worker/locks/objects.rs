@@ -2,8 +2,8 @@
 //! objects, and advisory ones. In this file, "the lock manager" is PostgreSQL's.
 
 use super::locker::{self, LOCKER, run};
-use super::session::{Rollback, check_alone, takes_part, with};
-use super::{advisory, prepared, refusals, rows};
+use super::session::{Rollback, check_alone, puts_off, takes_part, with};
+use super::{advisory, prepared, refusals};
 use crate::capture::prepare;
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
@@ -98,9 +98,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
 fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
     let (catalog, oid) = ((lock.key.id >> 32) as u32, lock.key.id as u32);
     match (catalog, lock.mode) {
-        (sys::RelationRelationId, Mode::RowExclusive)
-            if oid >= FIRST_NORMAL_OID && !rows::puts_off() =>
-        {
+        (sys::RelationRelationId, Mode::RowExclusive) if oid >= FIRST_NORMAL_OID && !puts_off() => {
             prepared::before_table(oid, waits)
         }
         (sys::RelationRelationId, mode)

@@ -2,7 +2,7 @@
 
 use super::deferrable::{Change, Event};
 use super::locker::{LOCKER, run};
-use super::session::{takes_part, with};
+use super::session::{puts_off, takes_part, with};
 use super::{ask, objects, prefetch, prepared, row_queue, turns};
 use crate::capture::relation::{Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
@@ -11,8 +11,6 @@ use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{backend, shmem, transaction};
-use crate::worker::optimistic::is_optimistic;
-use pgr_core::bounds;
 use pgr_core::ids::Gid;
 use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::locks::request::WaitPolicy;
@@ -40,12 +38,6 @@ pub enum Policy {
 #[must_use]
 pub fn waits() -> bool {
     shmem::lock_state().has_group() && takes_part() && !puts_off()
-}
-
-/// Whether the transaction asks for its next rows only at COMMIT. One that can't remember more of
-/// them waits for the rest. Without their locks it could fail a session that has waited.
-pub(super) fn puts_off() -> bool {
-    is_optimistic() && !bounds::KEYS_EXACT_MAX.is_reached_by(with(|s| s.transaction.claims.len()))
 }
 
 /// The relation, if the session waits for the group before it touches its rows.

@@ -6,6 +6,8 @@ use crate::pg::{backend, group_locks, latch, shmem, sys};
 use crate::process::channel::{self, slot};
 use crate::process::{left, membership};
 use crate::worker::errors::unavailable;
+use crate::worker::optimistic::is_optimistic;
+use pgr_core::bounds;
 use pgr_core::changeset::Key;
 use pgr_core::group_state::GroupState;
 use pgr_core::locks::key::Lock;
@@ -168,4 +170,10 @@ pub(super) fn check_alone() -> Result<()> {
         return Err(unavailable());
     }
     left::check_locks()
+}
+
+/// Whether the transaction asks for its next rows only at COMMIT. One that can't remember more of
+/// them waits for the rest. Without their locks it could fail a session that has waited.
+pub(super) fn puts_off() -> bool {
+    is_optimistic() && !bounds::KEYS_EXACT_MAX.is_reached_by(with(|s| s.transaction.claims.len()))
 }
