@@ -17,7 +17,8 @@ command_of() { # name, number, flags
 	echo "pgr run -D $1 --port 565$2 --listen 127.0.0.1:765$2 $3 -- -h 127.0.0.1 -k $place -c unix_socket_permissions=0700"
 }
 says() { at_last grep -qsE -- "$2" "$place/$1.log"; } # name, expression
-serve() { run "$(command_of "$@") >$1.log 2>&1 & echo \$! >$1.pid" && says "$1" '^pgr: member .* is online'; }
+# The log is emptied first, so that the line of an earlier server does not count.
+serve() { run ": >$1.log; $(command_of "$@") >>$1.log 2>&1 & echo \$! >$1.pid" && says "$1" '^pgr: member .* is online'; }
 is_gone() { [ ! -e "/proc/$1" ] || grep -qs '^State:.Z' "/proc/$1/status"; }
 halt() { # name
 	local pid
