@@ -3,7 +3,6 @@
 use crate::apply::blocked;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{backend, sys};
-use crate::process::answers;
 use crate::worker::locks::local_wait;
 use crate::worker::{preparing, victim};
 use std::ffi::{c_char, c_int};
@@ -95,7 +94,6 @@ unsafe extern "C" fn pgr_do_blocked(tag: *const sys::LOCKTAG, mode: c_int) {
         if backend::is_helper() {
             blocked::look(tag, mode)
         } else {
-            answers::meet_shown();
             local_wait::look(tag, mode)
         }
     });

@@ -1,7 +1,6 @@
 //! Safe bindings to PostgreSQL. See `README.md` in this folder.
 
 pub mod activity;
-pub mod answers;
 pub mod backend;
 pub mod background;
 pub mod catalog;

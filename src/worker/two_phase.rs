@@ -179,7 +179,10 @@ pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
             Ok(Some(gid)) => {
                 last_commit::passed(gid);
                 if !barrier::await_own_commit(gid) {
-                    return Err(outcome::unconfirmed());
+                    elog::log(
+                        sys::WARNING,
+                        "the prepared transaction is finished, but this server may not show that yet",
+                    );
                 }
                 fresh::spread(gid);
                 backend::forget_cancel();

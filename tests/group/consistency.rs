@@ -123,8 +123,8 @@ fn a_commit_waits_until_all_members_show_it() {
     let insert = |mut after: Client, id: i32| {
         std::thread::spawn(move || {
             let done = after.execute("INSERT INTO t VALUES ($1, 1)", &[&id]);
-            let code = done.map_err(|e| e.code().map(|code| code.code().to_owned()));
-            (after, code)
+            done.expect("insert");
+            after
         })
     };
     let mut here = client(&group, 1, "eventual");
@@ -136,16 +136,14 @@ fn a_commit_waits_until_all_members_show_it() {
     here.execute("UPDATE t SET v = 2", &[]).expect("update");
     assert!(!writer.is_finished());
     drop(held);
-    let (after, outcome) = writer.join().expect("the writer");
-    assert_eq!(outcome, Ok(1));
+    let after = writer.join().expect("the writer");
 
-    // A cancel ends the wait and not the transaction. The client is not told that all show it.
+    // A cancel ends the wait and not the transaction.
     let held = Held::commits(&group, 2);
     let writer = insert(after, 2);
     let pid = await_waiting(&group, 1, "ReplicationConsistency");
     group.execute(1, &format!("SELECT pg_cancel_backend({pid})"));
-    let (mut after, outcome) = writer.join().expect("the writer");
-    assert_eq!(outcome, Err(Some("PR003".into())));
+    let mut after = writer.join().expect("the writer");
     assert_eq!(rows(&mut after), 2);
 
     drop(held);

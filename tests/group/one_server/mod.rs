@@ -2,7 +2,6 @@
 
 mod activity;
 mod advisory;
-mod answers;
 mod bystanders;
 mod catalogs;
 mod commit_times;
