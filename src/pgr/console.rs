@@ -43,9 +43,14 @@ macro_rules! outln {
     ($($part:tt)*) => { out!("{}\n", format_args!($($part)*)) };
 }
 
-/// Unwinds after a failure, so that the command stops what it has started.
+/// What `out!` calls.
 pub fn write(text: fmt::Arguments<'_>) {
-    if let Err(error) = io::stdout().write_fmt(text) {
+    check(io::stdout().write_fmt(text));
+}
+
+/// Unwinds if a write of output has failed, so that the command stops what it has started.
+pub fn check(written: io::Result<()>) {
+    if let Err(error) = written {
         panic::resume_unwind(Box::new(error));
     }
 }

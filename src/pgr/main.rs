@@ -41,9 +41,17 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 fn main() {
-    let arguments = Arguments::parse();
-    let has_log = matches!(arguments.command, Command::Run(_));
-    let code = console::with_output(|| commands::run(arguments.command)).unwrap_or_else(|error| {
+    let command = Arguments::try_parse().map(|arguments| arguments.command);
+    let has_log = matches!(command, Ok(Command::Run(_)));
+    let run = || match command {
+        Ok(command) => commands::run(command),
+        Err(mistake) if mistake.use_stderr() => mistake.exit(),
+        Err(help) => {
+            console::check(help.print());
+            Ok(ExitCode::SUCCESS)
+        }
+    };
+    let code = console::with_output(run).unwrap_or_else(|error| {
         match has_log {
             true => run::tell(&error.to_string()),
             // There is nobody to tell if this fails, too.

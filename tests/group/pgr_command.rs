@@ -36,20 +36,22 @@ pub fn contains(group: &TestGroup, document: &str, part: &str) -> bool {
 #[test]
 fn output_that_is_not_taken_ends_a_command_without_a_panic() {
     let group = group("pgr-output", 1, "");
-    let says = |output: Stdio| {
-        let mut status = Command::new(bin_dir().join("pgr"));
-        status.args(["status", &all_servers(&group, "app")]);
-        let ended = status.stdout(output).output().expect("pgr");
-        assert_eq!(ended.status.code(), Some(1));
-        String::from_utf8_lossy(&ended.stderr).into_owned()
-    };
-    let (_, unread) = std::io::pipe().expect("a pipe");
-    assert_eq!(says(unread.into()), "");
-    let said = says(fs::File::create("/dev/full").expect("a device").into());
-    assert!(
-        said.starts_with("pgr: ") && said.contains("No space"),
-        "{said}"
-    );
+    let servers = all_servers(&group, "app");
+    for arguments in [&["status", &servers][..], &["--help"], &["--version"]] {
+        let says = |output: Stdio| {
+            let mut pgr = Command::new(bin_dir().join("pgr"));
+            let ended = pgr.args(arguments).stdout(output).output().expect("pgr");
+            assert_eq!(ended.status.code(), Some(1), "{arguments:?}");
+            String::from_utf8_lossy(&ended.stderr).into_owned()
+        };
+        let (_, unread) = std::io::pipe().expect("a pipe");
+        assert_eq!(says(unread.into()), "");
+        let said = says(fs::File::create("/dev/full").expect("a device").into());
+        assert!(
+            said.starts_with("pgr: ") && said.contains("No space"),
+            "{said}"
+        );
+    }
 }
 
 #[test]
