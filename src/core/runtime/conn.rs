@@ -10,7 +10,9 @@ use crate::gcs::egcs::auth::{self, HEADER_BYTES, Handshake, Session};
 use crate::gcs::egcs::secret::AuthError;
 use crate::gcs::egcs::tls::Channel;
 use crate::ids::{Incarnation, MemberId};
-use crate::limits::{HANDSHAKE_TICKS, KEEPALIVE_TICKS, SEND_QUEUE_BYTES_MAX, SILENCE_TICKS};
+use crate::limits::{
+    FRAME_BYTES_MAX, HANDSHAKE_TICKS, KEEPALIVE_TICKS, SEND_QUEUE_BYTES_MAX, SILENCE_TICKS,
+};
 use crate::transport::gather::{Gather, PIECES_MAX};
 use crate::transport::net::{self, NoWait};
 use bytes::{Buf, Bytes, BytesMut};
@@ -251,7 +253,7 @@ impl Conn {
                 }
                 Stage::Up(_) => {
                     self.silent = 0;
-                    let Some(payload) = take_frame(&mut self.inbox)? else {
+                    let Some(payload) = take_frame(&mut self.inbox, FRAME_BYTES_MAX)? else {
                         return Ok(());
                     };
                     // An empty frame only shows that the other end is alive.
@@ -387,12 +389,16 @@ impl Conn {
     }
 }
 
-/// Takes the payload of the first frame out of what has arrived, if all of it has.
-pub(super) fn take_frame(inbox: &mut BytesMut) -> Result<Option<Bytes>, AuthError> {
+/// Takes the payload of the first frame out of what has arrived, if all of it has. It may have
+/// up to `max` bytes.
+pub(super) fn take_frame(inbox: &mut BytesMut, max: usize) -> Result<Option<Bytes>, AuthError> {
     let Some(header) = inbox.first_chunk() else {
         return Ok(None);
     };
     let len = auth::length(*header)?;
+    if len > max {
+        return Err(AuthError::TooLong);
+    }
     if inbox.len() - HEADER_BYTES < len {
         return Ok(None);
     }
@@ -403,4 +409,19 @@ pub(super) fn take_frame(inbox: &mut BytesMut) -> Result<Option<Bytes>, AuthErro
     let payload = Bytes::copy_from_slice(&inbox[..len]);
     inbox.advance(len);
     Ok(Some(payload))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_past_the_bound_is_refused_by_its_header() {
+        let mut inbox = BytesMut::from(&auth::header(3)[..]);
+        assert_eq!(take_frame(&mut inbox, 2), Err(AuthError::TooLong));
+        assert_eq!(take_frame(&mut inbox, 3), Ok(None));
+        inbox.extend_from_slice(b"abcd");
+        assert_eq!(take_frame(&mut inbox, 3), Ok(Some("abc".into())));
+        assert_eq!(inbox, "d");
+    }
 }

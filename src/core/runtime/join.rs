@@ -8,16 +8,16 @@ use super::start_error::StartError;
 use super::{rejoin, resolve};
 use crate::datadir::group_file::State;
 use crate::gcs::TICK_MS;
-use crate::gcs::egcs::auth::{self, HEADER_BYTES, Handshake, Local, Session};
+use crate::gcs::egcs::auth::{self, Handshake, Local, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
 use crate::gcs::egcs::recover;
 use crate::gcs::egcs::secret::{AuthError, Secret};
 use crate::gcs::egcs::tls::{Channel, Credentials, Trust};
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
-use crate::limits::{KEEPALIVE_TICKS, SECRET_BYTES};
+use crate::limits::{FRAME_BYTES_MAX, KEEPALIVE_TICKS, SECRET_BYTES};
 use crate::moving::transfer::{Frame, GUEST_PREFIX};
 use crate::release;
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -330,7 +330,8 @@ impl Guest {
     /// Returns the next frame, if one comes at once.
     pub fn receive(&mut self) -> io::Result<Option<Bytes>> {
         loop {
-            if let Some(frame) = take_frame(&mut self.wire.inbox).map_err(io::Error::other)? {
+            let frame = take_frame(&mut self.wire.inbox, FRAME_BYTES_MAX);
+            if let Some(frame) = frame.map_err(io::Error::other)? {
                 return Ok(Some(frame).filter(|frame| !frame.is_empty()));
             }
             match self.wire.receive() {
@@ -465,14 +466,9 @@ impl<'a> Asking<'a> {
 
     fn answer(&mut self, wire: &mut Wire) -> Result<Bytes, Ask> {
         loop {
-            let header = self.wait(wire, ANSWER_TICKS, true, |wire| {
-                let header = *wire.inbox.first_chunk()?;
-                wire.inbox.advance(HEADER_BYTES);
-                Some(header)
-            })?;
-            let len = auth::length(header).ok();
-            let len = len.filter(|len| *len <= ANSWER_BYTES_MAX);
-            let payload = self.read(wire, len.ok_or(io::Error::other(AuthError::TooLong))?)?;
+            let frame = |wire: &mut Wire| take_frame(&mut wire.inbox, ANSWER_BYTES_MAX).transpose();
+            let payload = self.wait(wire, ANSWER_TICKS, true, frame)?;
+            let payload = payload.map_err(io::Error::other)?;
             if !payload.is_empty() {
                 return Ok(payload);
             }
