@@ -22,9 +22,7 @@ use pgr_core::ids::Oid;
 use pgr_core::locks::key::Mode;
 use pgr_core::row::layout::{self, Span, Writer};
 use pgr_core::row::tuple::{Bitmap, TupleBytes};
-use pgr_core::writeset::key::{
-    KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_RELATION, KEY_UNIQUE,
-};
+use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_RELATION};
 use pgr_core::writeset::read_set::Detail;
 use pgr_core::writeset::table_mode::{ACCESS_SHARE, COMER, WRITER};
 use std::cell::Cell;
@@ -153,7 +151,7 @@ pub fn before_speculation(rel: Handle, tuple: Tuple) -> Result<()> {
     };
     for unique in relation.uniques.iter().filter(|unique| unique.deferrable) {
         if let Some(value) = row_locks::of_value(rel, &relation, unique.index, tuple)? {
-            row_locks::key(rel, &relation, value.key.id, unique_use(unique), value.mode)?;
+            row_locks::deferrable_key(rel, &relation, value, Mode::Insert)?;
         }
     }
     Ok(())
@@ -218,9 +216,9 @@ fn insert_row(
     for unique in &relation.uniques {
         if let Some(key) = unique_key(relation, unique, computed.as_ref(), (&s.new, row.data))? {
             if catalog_locks::is_named_by_oid(relation.oid, (&s.new, row.data)) {
-                transaction::key(relation.oid, key, unique_use(unique))?;
+                transaction::key(relation.oid, key, row_locks::UNIQUE)?;
             } else {
-                row_locks::key(rel, relation, key, unique_use(unique), Mode::Insert)?;
+                row_locks::value_key(rel, relation, unique, (&s.new, row.data), key, Mode::Insert)?;
             }
         }
     }
@@ -371,13 +369,22 @@ fn update_row(
     for unique in uniques() {
         let before = unique_key(relation, unique, was.as_ref(), (&s.old, old_row.data))?;
         let after = unique_key(relation, unique, is.as_ref(), (&s.new, new_row.data))?;
-        if before != after {
-            for (key, mode) in [before.zip(Some(Mode::Write)), after.zip(Some(Mode::Insert))]
-                .into_iter()
-                .flatten()
-            {
-                row_locks::key(rel, relation, key, unique_use(unique), mode)?;
-            }
+        // Unequal values can share a key, as the numerics 5 and -5 do.
+        let has_same_expressions = match (&was, &is, unique.source.definition()) {
+            (Some(was), Some(is), Some(digest)) => was.agrees_with(is, digest),
+            _ => true,
+        };
+        let has_same_columns = !unique.columns.iter().any(|c| s.changed[usize::from(*c)]);
+        if before == after && has_same_columns && has_same_expressions {
+            continue;
+        }
+        if let Some(key) = before {
+            let row = (&s.old[..], old_row.data);
+            row_locks::value_key(rel, relation, unique, row, key, Mode::Write)?;
+        }
+        if let Some(key) = after {
+            let row = (&s.new[..], new_row.data);
+            row_locks::value_key(rel, relation, unique, row, key, Mode::Insert)?;
         }
     }
     // A search that found the old row conflicts by its identity. Other searches conflict by the new
@@ -451,7 +458,7 @@ pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
         }
         for unique in &relation.uniques {
             if let Some(key) = unique_key(&relation, unique, was.as_ref(), (&s.old, row.data))? {
-                row_locks::key(rel, &relation, key, unique_use(unique), Mode::Write)?;
+                row_locks::value_key(rel, &relation, unique, (&s.old, row.data), key, Mode::Write)?;
             }
         }
         if relation.oid == METADATA {
@@ -625,17 +632,6 @@ fn write_identity(
         push_inline(writer, *attr, if named { spans[i].of(data) } else { None })?;
     }
     Ok(())
-}
-
-fn unique_use(unique: &Unique) -> KeyUse {
-    if unique.deferrable {
-        row_locks::DEFERRABLE
-    } else {
-        KeyUse {
-            mode: LockMode::Update,
-            flags: KEY_UNIQUE,
-        }
-    }
 }
 
 /// Whether the last transaction failed because an index is being built. Resets this information.

@@ -121,6 +121,13 @@ impl Evaluated<'_> {
             .transpose()
     }
 
+    /// Whether the expressions of this definition have given the same bytes for both rows.
+    pub fn agrees_with(&self, other: &Evaluated<'_>, digest: u64) -> bool {
+        let shape = &self.definitions.shape;
+        (shape.place(digest))
+            .is_some_and(|(_, place)| self.values.agrees_with(&other.values, shape, place))
+    }
+
     /// Writes all computed values as one row. Returns the digest of the definitions that they
     /// belong to.
     pub fn write(&self, row: &mut Writer) -> u32 {

@@ -18,9 +18,11 @@ use crate::pg::{heap, sequence, sys};
 use crate::process::membership;
 use pgr_core::changeset::LockMode;
 use pgr_core::locks::ahead::SerialKey;
-use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::key::{Key, Lock, Mode, Space};
+use pgr_core::row::image;
+use pgr_core::row::layout::Span;
 use pgr_core::writeset::database::is_of_server;
-use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
+use pgr_core::writeset::hash::{Digest, KeyHash, VALUE_SEED, What};
 use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_NEW, KEY_RELATION, KEY_UNIQUE};
 use smallvec::SmallVec;
 use std::cell::RefCell;
@@ -40,17 +42,34 @@ pub struct Wanted {
     pub is_turn: bool,
     /// Whether equal rows share the key, so that two sessions of this member may have it.
     pub has_twins: bool,
+    /// Its value, if it belongs to a deferrable unique index.
+    pub deferrable: Option<Value>,
 }
 
-impl Wanted {
-    /// Whether it is the key of a value of a deferrable unique index.
+/// A value of a deferrable unique index.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Value {
+    /// The key of its lock. Unequal values can share it, as the numerics 5 and -5 do.
+    pub key: Key,
+    /// The digest of its bytes.
+    image: u64,
+}
+
+impl Value {
+    /// Its lock in this mode.
     #[must_use]
-    pub fn is_deferrable(&self) -> bool {
-        self.usage.flags == DEFERRABLE.flags
+    pub fn lock(self, mode: Mode) -> Lock {
+        Lock::new(self.key.space, self.key.id, mode)
     }
 }
 
-/// How the writeset has such a key.
+/// How the writeset has the key of a unique value.
+pub(super) const UNIQUE: KeyUse = KeyUse {
+    mode: LockMode::Update,
+    flags: KEY_UNIQUE,
+};
+
+/// The same, if the index is deferrable.
 pub const DEFERRABLE: KeyUse = KeyUse {
     mode: LockMode::Update,
     flags: KEY_UNIQUE | KEY_CHECK_FROM_LOCK,
@@ -99,8 +118,7 @@ pub(super) fn key(
     mut usage: KeyUse,
     mode: Mode,
 ) -> Result<()> {
-    if (mode, relation.kind) == (Mode::Insert, Kind::Replicated) && usage.flags != DEFERRABLE.flags
-    {
+    if (mode, relation.kind) == (Mode::Insert, Kind::Replicated) {
         usage.flags |= KEY_NEW;
     }
     let is_locked = match relation.kind {
@@ -108,6 +126,64 @@ pub(super) fn key(
         _ => is_shared(rel, relation),
     };
     add(relation, (hash, usage), is_locked.then_some(mode), false)
+}
+
+/// Like [`key`], for the value that a row has in a unique index.
+pub(super) fn value_key(
+    rel: Handle,
+    relation: &Relation,
+    unique: &Unique,
+    row: (&[Span], &[u8]),
+    hash: u64,
+    mode: Mode,
+) -> Result<()> {
+    match unique.deferrable {
+        true => deferrable_key(rel, relation, value(relation, unique, row, hash)?, mode),
+        false => key(rel, relation, hash, UNIQUE, mode),
+    }
+}
+
+/// Like [`key`], for a value of a deferrable unique index.
+pub(super) fn deferrable_key(
+    rel: Handle,
+    relation: &Relation,
+    value: Value,
+    mode: Mode,
+) -> Result<()> {
+    let wanted = Wanted {
+        lock: value.lock(mode),
+        usage: DEFERRABLE,
+        is_turn: false,
+        has_twins: false,
+        deferrable: Some(value),
+    };
+    if is_shared(rel, relation) && want(wanted) {
+        return Ok(());
+    }
+    transaction::key(relation.oid, value.key.id, DEFERRABLE)
+}
+
+/// The value of a row in a deferrable unique index, which has only columns.
+fn value(
+    relation: &Relation,
+    unique: &Unique,
+    (spans, data): (&[Span], &[u8]),
+    hash: u64,
+) -> Result<Value> {
+    let columns = unique.columns.iter().map(|column| usize::from(*column));
+    let attrs: SmallVec<_, 4> = columns.clone().map(|i| relation.attrs[i]).collect();
+    let spans: SmallVec<_, 4> = columns.map(|i| spans[i]).collect();
+    let values = image::Values {
+        spans: &spans,
+        data,
+    };
+    Ok(Value {
+        key: Key {
+            space: space(relation),
+            id: hash,
+        },
+        image: image::digest(Digest::new(), &attrs, values, usize::MAX, heap::flat)?,
+    })
 }
 
 /// Like [`key`], for the key by which an existing row is known. That may be its content.
@@ -137,6 +213,7 @@ fn add(
         usage,
         is_turn: usage.flags & KEY_RELATION != 0,
         has_twins,
+        deferrable: None,
     });
     if wanted.is_some_and(want) {
         return Ok(());
@@ -152,6 +229,7 @@ pub(super) fn turn(rel: Handle, relation: &Relation, usage: KeyUse) -> Result<()
             usage,
             is_turn: true,
             has_twins: false,
+            deferrable: None,
         })
     {
         return Ok(());
@@ -205,19 +283,27 @@ pub fn shared(rel: Handle) -> Result<Option<Rc<Relation>>> {
     Ok(Some(relation::lookup(rel)?).filter(|relation| is_shared(rel, relation)))
 }
 
-/// The locks that must be had before the heap marks an existing row. `None` if this version is not
-/// current any more.
+/// An existing row that the heap is going to mark.
+pub struct OldRow {
+    /// The locks that must be had before.
+    pub locks: Locks,
+    /// Whether this transaction has made the version.
+    pub is_own: bool,
+}
+
+/// The row at a place. `None` if this version is not current any more.
 pub fn of_old_row(
     rel: Handle,
     relation: &Relation,
     place: HeapRow,
     usage: Use,
-) -> Result<Option<Locks>> {
+) -> Result<Option<OldRow>> {
     with_scratch(|s| {
         let is_key_share = matches!(usage, Use::Lock(LockMode::KeyShare));
         let Some(tuple) = group_locks::live_row(rel, place, is_key_share)? else {
             return Ok(None);
         };
+        let is_own = group_locks::is_own_row(tuple);
         let (_, row) = whole(rel, relation, tuple, &mut s.old)?;
         let mut locks = Locks::new();
         if relation.exclusive && matches!(usage, Use::Update(_) | Use::Delete) {
@@ -248,8 +334,14 @@ pub fn of_old_row(
         if matches!(usage, Use::Delete) {
             unique_values(relation, values)?.into_iter().for_each(add);
         }
-        Ok(Some(locks))
+        Ok(Some(OldRow { locks, is_own }))
     })
+}
+
+/// The locks of [`of_old_row`], or none.
+pub fn for_guess(rel: Handle, relation: &Relation, place: HeapRow, usage: Use) -> Result<Locks> {
+    let row = of_old_row(rel, relation, place, usage)?;
+    Ok(row.map(|row| row.locks).unwrap_or_default())
 }
 
 /// The locks that must be had before a row of a catalog or a page of a large object is used so.
@@ -262,7 +354,7 @@ pub fn of_catalog_row(rel: Handle, tid: sys::ItemPointerData, usage: Use) -> Res
     if relation.kind != Kind::Ignored
         && with_scratch(|_| catalog_locks::is_shared(rel, &relation, place))?
     {
-        of_old_row(rel, &relation, place, usage)
+        Ok(of_old_row(rel, &relation, place, usage)?.map(|row| row.locks))
     } else {
         Ok(None)
     }
@@ -319,20 +411,22 @@ pub fn of_new_row(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<Lock
     Ok(locks)
 }
 
-/// The lock of the value that a row has in a deferrable unique index, which has only columns.
+/// The value that a row has in a deferrable unique index.
 pub fn of_value(
     rel: Handle,
     relation: &Relation,
     index: u32,
     tuple: Tuple,
-) -> Result<Option<Lock>> {
+) -> Result<Option<Value>> {
     let Some(unique) = relation.uniques.iter().find(|unique| unique.index == index) else {
         return Ok(None);
     };
     with_scratch(|s| {
         let (_, row) = whole(rel, relation, tuple, &mut s.new)?;
-        let hash = unique_key(relation, unique, None, (&s.new, row.data))?;
-        Ok(hash.map(|hash| Lock::new(space(relation), hash, Mode::Insert)))
+        let row = (&s.new[..], row.data);
+        let hash = unique_key(relation, unique, None, row)?;
+        hash.map(|hash| value(relation, unique, row, hash))
+            .transpose()
     })
 }
 

@@ -511,17 +511,14 @@ impl Pending {
         append_to(&mut self.builder, |b| b.key(key))
     }
 
-    /// Adds a key.
-    pub fn add_key(&mut self, key: Key) -> Result<()> {
-        append_to(&mut self.builder, |b| b.key(key))
+    /// Adds keys.
+    pub fn add_keys(&mut self, keys: impl IntoIterator<Item = Key>) -> Result<()> {
+        (keys.into_iter()).try_for_each(|key| append_to(&mut self.builder, |b| b.key(key)))
     }
 
     /// Adds the keys of everything that a SERIALIZABLE transaction has read.
     pub fn add_reads(&mut self) -> Result<()> {
-        for key in serializable::take() {
-            append_to(&mut self.builder, |b| b.key(key))?;
-        }
-        Ok(())
+        self.add_keys(serializable::take())
     }
 }
 

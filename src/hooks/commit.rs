@@ -6,7 +6,7 @@ use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{backend, commit_gid, latch, sys};
 use crate::process::{commit_order, xact_log};
 use crate::utility;
-use crate::worker::{commit, outcome};
+use crate::worker::{commit, locks, outcome};
 use pgr_core::ids::Gid;
 use std::ffi::c_char;
 
@@ -80,6 +80,7 @@ extern "C" fn pgr_do_commit_visible_wait() {
 extern "C" fn pgr_do_commit_visible_done() {
     boundary_nofail(|| {
         row_hashes::publish();
+        locks::committed(commit_gid::get());
         commit_order::visible();
     });
 }

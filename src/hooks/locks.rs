@@ -266,3 +266,14 @@ unsafe extern "C" fn pgr_do_check_unique(rel: sys::Relation, index: u32, tuple: 
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
     boundary(|| rows::before_check(rel, index, tuple));
 }
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_checks_again(
+    rel: sys::Relation,
+    index: u32,
+    tuple: sys::HeapTuple,
+) -> bool {
+    // SAFETY: during this call, the relation is open and the tuple stays in place.
+    let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
+    boundary(|| rows::after_check(rel, index, tuple))
+}

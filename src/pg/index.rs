@@ -390,6 +390,23 @@ impl RowValues {
         }
     }
 
+    /// Whether the expressions of one index have given the same bytes in both.
+    #[must_use]
+    pub fn agrees_with(&self, other: &RowValues, shape: &Shape, place: ValuePositions) -> bool {
+        (place.first..place.first + place.count).all(|i| {
+            if self.nulls[i] || other.nulls[i] {
+                return self.nulls[i] == other.nulls[i];
+            }
+            let attr = shape.attrs[i];
+            // SAFETY: both values have this storage, and nothing of them is out of line.
+            unsafe {
+                tuple::with_bytes(attr, self.values[i], |own| {
+                    tuple::with_bytes(attr, other.values[i], |others| own == others)
+                })
+            }
+        })
+    }
+
     /// The values that belong to one index.
     #[must_use]
     pub fn of(&self, place: ValuePositions) -> Computed<'_> {

@@ -113,10 +113,11 @@ pub(super) fn certify(
         large::send_rest(&mut pending)?;
     }
     pending.add_reads()?;
-    // The keys of deferrable values must be added before `large::complete`, which may replace many
-    // keys of a table by one.
-    for key in group_locks::deferrable_keys() {
-        pending.add_key(key)?;
+    // The keys of deferrable values come last, when this member's commits of the same keys show.
+    // But `large::complete` must have them if it replaces the keys of a table by one.
+    let has_coarse = !pending.builder.coarse().is_empty();
+    if has_coarse {
+        pending.add_keys(group_locks::deferrable_keys())?;
     }
     group_xid::add_to(&mut pending)?;
     super::singleton::add_to(&mut pending)?;
@@ -145,9 +146,10 @@ pub(super) fn certify(
         },
         None => group_locks::commit::before_multicast(&relations, &coarse, keys, may_enclose)?,
     };
-    for key in group_locks::turns::last_keys() {
-        pending.add_key(key)?;
+    if !has_coarse {
+        pending.add_keys(group_locks::deferrable_keys())?;
     }
+    pending.add_keys(group_locks::turns::last_keys())?;
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
     let mut _held = backend::HeldInterrupts::new();
     let about_xid = group_xid::message();

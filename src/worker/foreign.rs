@@ -50,10 +50,10 @@ pub fn hold() -> Result<()> {
     serializable::check_grouped()?;
     fragments::settle()?;
     let (mut keys, coarse) = captured::keys();
-    keys.extend(locks::deferrable_keys());
     keys.extend(group_xid::opened().map(group_xid::key));
     let relations = captured::relations();
     let claim = locks::commit::before_multicast(&relations, &coarse, || keys.clone(), false)?.claim;
+    keys.extend(locks::deferrable_keys());
     keys.extend(locks::turns::last_keys());
     // Helpers may need the locks that have no keys.
     prepare::give_back(&relations)?;

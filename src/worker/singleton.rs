@@ -56,7 +56,7 @@ pub fn take_over(singleton: Singleton) -> Result<Gid> {
 /// Adds that lock to the changeset of a singleton or of its follower.
 pub fn add_to(pending: &mut Pending) -> Result<()> {
     match singleton::own() {
-        Some(singleton) => pending.add_key(key(singleton, LockMode::KeyShare, KEY_LOCK_ONLY)),
+        Some(singleton) => pending.add_keys([key(singleton, LockMode::KeyShare, KEY_LOCK_ONLY)]),
         None => Ok(()),
     }
 }

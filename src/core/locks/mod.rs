@@ -11,6 +11,7 @@ mod home;
 pub mod job;
 pub mod job_slots;
 pub mod key;
+pub mod last_commits;
 mod link;
 pub mod loan;
 pub mod lock_state;

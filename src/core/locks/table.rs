@@ -10,6 +10,7 @@ mod loans;
 
 use super::job_slots::JobSlots;
 use super::key::{Key, Lock, Mode, Space};
+use super::last_commits::LastCommits;
 use super::loan::Loans;
 use super::request::KEYS_MAX;
 use super::stock::Stocks;
@@ -146,6 +147,8 @@ pub struct Head {
     loans: Loans,
     /// Jobs of maintenance workers.
     pub job_slots: JobSlots,
+    /// See [`Table::note_committed`].
+    pub last_commits: LastCommits,
 }
 
 impl Default for Head {
@@ -167,6 +170,7 @@ impl Default for Head {
             space_gids: [SpaceGids::default(); SPACE_BUCKETS],
             loans: Loans::default(),
             job_slots: JobSlots::default(),
+            last_commits: LastCommits::default(),
         }
     }
 }
@@ -251,8 +255,22 @@ impl Table<'_> {
     /// Whether a session uses this lock, or one that covers it.
     #[must_use]
     pub fn holds(&self, slot: u32, lock: Lock) -> bool {
-        let used = (self.chain(lock.key)).filter(|(_, r)| !r.is_prefetched && !r.is_enclosed);
-        (used.map(|(_, r)| r)).any(|r| r.slot == slot && r.mode.covers(lock.mode))
+        self.modes(slot, lock.key)
+            .any(|mode| mode.covers(lock.mode))
+    }
+
+    /// The same for a row that the session has not made. The lock of a new key does not cover that,
+    /// because it keeps out no mere locker.
+    #[must_use]
+    pub fn holds_old(&self, slot: u32, lock: Lock) -> bool {
+        (self.modes(slot, lock.key)).any(|mode| mode != Mode::Insert && mode.covers(lock.mode))
+    }
+
+    /// The modes in which a session uses a key.
+    fn modes(&self, slot: u32, key: Key) -> impl Iterator<Item = Mode> {
+        let used = (self.chain(key)).filter(|(_, r)| !r.is_prefetched && !r.is_enclosed);
+        used.filter(move |(_, r)| r.slot == slot)
+            .map(|(_, r)| r.mode)
     }
 
     /// The prefetched lock of a session that can stand for this one. It is no stronger for other
@@ -382,7 +400,7 @@ impl Table<'_> {
     }
 
     /// Lets a session commit, unless another one commits that has one of its rows in a conflicting
-    /// mode. Only equal rows without a key can be held so. Returns the GID that it must see first.
+    /// mode. Only two rows that share a key can be held so. Returns the GID that it must see first.
     pub fn begin_commit(&mut self, slot: u32) -> Option<Gid> {
         let mut gid = Gid::ZERO;
         for lock in self
@@ -399,6 +417,13 @@ impl Table<'_> {
         }
         self.lists[slot as usize].commits = true;
         Some(gid)
+    }
+
+    /// Notes that a session has committed a key, if another one has its lock.
+    pub fn note_committed(&mut self, slot: u32, key: Key, gid: Gid) {
+        if self.holders(key).any(|(holder, _)| holder != slot) {
+            self.head.last_commits.note(key, gid);
+        }
     }
 
     /// Takes back [`Table::begin_commit`], so that others may commit first.
@@ -766,6 +791,7 @@ impl Table<'_> {
         head.floor = Gid::ZERO;
         head.buckets.fill(Bucket::default());
         head.space_gids.fill(SpaceGids::default());
+        head.last_commits = LastCommits::default();
         head.loans.clear();
         self.stocks.hand_over(|_| true);
         for lists in self.lists.iter_mut() {

@@ -223,8 +223,8 @@ impl Forecast {
         tid: sys::ItemPointerData,
         usage: Use,
     ) -> Result<()> {
-        let locks = row_locks::of_old_row(target.table(), relation, self.place(tid), usage)?;
-        self.found.locks.extend(locks.into_iter().flatten());
+        let locks = row_locks::for_guess(target.table(), relation, self.place(tid), usage)?;
+        self.found.locks.extend(locks);
         Ok(())
     }
 
@@ -318,10 +318,10 @@ impl Forecast {
                 .follow((rel, new), (path.table, path.index), 1)?;
             if let ([tid], Some(parent)) = (&found[..], guessable(path.table)?) {
                 let usage = Use::Lock(LockMode::KeyShare);
-                let locks = row_locks::of_old_row(path.table, &parent, self.place(*tid), usage)?;
+                let locks = row_locks::for_guess(path.table, &parent, self.place(*tid), usage)?;
                 match path.reference.is_deferred {
-                    true => prefetch::expect_at_commit(locks.into_iter().flatten()),
-                    false => self.found.later.extend(locks.into_iter().flatten()),
+                    true => prefetch::expect_at_commit(locks.into_iter()),
+                    false => self.found.later.extend(locks),
                 }
             }
         }
@@ -335,13 +335,13 @@ impl Forecast {
         tid: sys::ItemPointerData,
         depth: usize,
     ) -> Result<()> {
-        let locks = row_locks::of_old_row(rel, relation, self.place(tid), Use::Delete)?;
+        let locks = row_locks::for_guess(rel, relation, self.place(tid), Use::Delete)?;
         let all = if depth == 0 {
             &mut self.found.locks
         } else {
             &mut self.found.later
         };
-        all.extend(locks.into_iter().flatten());
+        all.extend(locks);
         let paths = self.references(rel, sys::CMD_DELETE)?;
         if paths.is_empty() || depth == CASCADES_MAX {
             return Ok(());

@@ -259,9 +259,7 @@ pub fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> Re
         (Use::Lock(_), Policy::Wait) => Intent::Lock,
         _ => Intent::Change,
     };
-    let locks = |relation: &Relation| {
-        row_locks::of_old_row(rel, relation, place, usage).map(Option::unwrap_or_default)
-    };
+    let locks = |relation: &Relation| row_locks::for_guess(rel, relation, place, usage);
     Ok(!before_row(rel, intent, locks)?.is_busy)
 }
 

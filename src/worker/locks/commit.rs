@@ -70,8 +70,10 @@ pub fn before_multicast(
         }
         pass_twins(true)?;
         turns::await_others()?;
-        if has_twins {
-            await_twins()?;
+        let shared_at = await_sharers()?;
+        // An optimistic session may fail, so it waits for nobody else's commit to be applied.
+        if has_twins || !has_put_off {
+            ask::await_grant(shared_at)?;
         }
         latch::fail_point(c"replication-commit-gate")?;
         pass_gate(is_alone)?;
@@ -81,10 +83,8 @@ pub fn before_multicast(
         // One was prepared meanwhile. No other commit must queue behind the wait for it.
         leave_gate(is_alone)?;
         turns::make_way()?;
-        if has_twins {
-            group_locks::with_table(|table| table.suspend_commit(me()));
-            wait::notify(Topic::Transactions);
-        }
+        group_locks::with_table(|table| table.suspend_commit(me()));
+        wait::notify(Topic::Transactions);
     }
     // The worker of a replaced transaction has let go of locks that its helper doesn't take.
     let replaced = || shmem::order().replaced_gid.load(Ordering::SeqCst);
@@ -146,21 +146,20 @@ fn leave_gate(is_alone: bool) -> Result<()> {
     Ok(())
 }
 
-/// Waits for the commits of this member that have a key of this transaction, for an equal row.
-/// Certification would take the two rows for one, unless the snapshot GID covers the first commit.
-fn await_twins() -> Result<()> {
-    let look = || {
-        LOCKER
-            .check()
-            .map(|()| group_locks::with_table(|table| table.begin_commit(me())))
-    };
+/// Waits for the commits of this member that have a key of this transaction for another row: an
+/// equal one, or one whose values have the same hash. Certification would take the two rows for
+/// one, unless the snapshot GID covers the first commit. Returns a GID that does.
+fn await_sharers() -> Result<Gid> {
+    let begin = || group_locks::with_table(|table| table.begin_commit(me()));
+    // Nearly always there is none, and a watcher of these topics is woken often.
+    if let Some(gid) = begin() {
+        return Ok(gid);
+    }
+    let look = || LOCKER.check().map(|()| begin());
     // The coordinator notes a verdict, and a session that has failed ends its transaction.
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
         .woken_by(Topic::Room)
         .woken_by(Topic::Transactions);
-    ask::await_grant(
-        wait.while_member(RequiredState::Granting)
-            .find(look)?
-            .ok_or_else(unavailable)?,
-    )
+    let gid = wait.while_member(RequiredState::Granting).find(look)?;
+    gid.ok_or_else(unavailable)
 }

@@ -22,10 +22,11 @@ pub mod turns;
 
 pub use advisory::end_if_lost;
 
-use crate::pg::{backend, group_locks, guess, latch};
+use crate::pg::{backend, group_locks, guess, latch, shmem};
 use crate::process::channel::slot;
 use locker::{LOCKER, run};
 use pgr_core::changeset::Key;
+use pgr_core::ids::Gid;
 use pgr_core::locks::key::Lock;
 use pgr_core::locks::lock_state::End;
 use session::{Rollback, TAKES_PART, Transaction, with};
@@ -122,7 +123,16 @@ pub fn advisory_of_transaction() -> Vec<Lock> {
 
 /// The keys that the changeset still lacks for values of deferrable unique indexes.
 pub fn deferrable_keys() -> Vec<Key> {
-    with(|s| s.transaction.deferrable.last_keys())
+    let noted = |key| group_locks::with_table(|table| table.head.last_commits.of(key));
+    let committed_at = |key| noted(key).min(shmem::order().shown());
+    with(|s| s.transaction.deferrable.last_keys(committed_at))
+}
+
+/// Called when the transaction has committed with this GID, before the member shows that.
+pub fn committed(gid: Gid) {
+    for key in with(|s| std::mem::take(&mut s.transaction.deferrable.certified)) {
+        group_locks::with_table(|table| table.note_committed(session::me(), key, gid));
+    }
 }
 
 /// Releases everything, because the process exits.

@@ -35,7 +35,7 @@ pub(super) fn pass(rel: Handle, place: HeapRow, wanted: &[Lock], held: u32) -> R
     if LOCKER.may_have_any_row(wanted) {
         queue.clear();
     }
-    acquire(&queue)?;
+    run(LOCKER.acquire_rows(&queue, WaitPolicy::Wait {}, true))?;
     // The group's locks exclude only the sessions of other members.
     for (tag, mode) in queue.iter().copied().filter_map(prepare::tagged) {
         locks::take_tag(&tag, mode, true)?;
@@ -44,7 +44,7 @@ pub(super) fn pass(rel: Handle, place: HeapRow, wanted: &[Lock], held: u32) -> R
     let held = LOCKER.row_count();
     loop {
         row.await_holders(wanted)?;
-        acquire(wanted)?;
+        run(LOCKER.acquire_old_row(wanted, WaitPolicy::Wait {}))?;
         if !row.is_kept_from(wanted)? {
             return Ok(());
         }
@@ -60,10 +60,6 @@ pub(super) fn leave() -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn acquire(locks: &[Lock]) -> Result<()> {
-    run(LOCKER.acquire_rows(locks, WaitPolicy::Wait {}, true)).map(drop)
 }
 
 /// The place in the queue for a lock. The group's lasts as long as the lock of the row, and stops

@@ -5,7 +5,7 @@ use super::locker::{LOCKER, run};
 use super::session::{puts_off, takes_part, with};
 use super::{ask, objects, prefetch, prepared, row_queue, turns};
 use crate::capture::relation::{Relation, lookup as relation_of};
-use crate::capture::row_locks::{self, Use, Wanted};
+use crate::capture::row_locks::{self, OldRow, Use, Value, Wanted};
 use crate::capture::{change, transaction as captured};
 use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::{PgError, Result};
@@ -56,12 +56,17 @@ pub fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> Re
         return Ok(true);
     };
     prefetch::before_row()?;
-    let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
+    let Some(OldRow { locks, is_own }) = row_locks::of_old_row(rel, &relation, place, usage)?
+    else {
         return Ok(true);
     };
     begin_try();
     let held = LOCKER.row_count();
-    let granted = acquire(&locks, wait_policy, true).map_err(explain_order)?;
+    let granted = match is_own {
+        true => acquire(&locks, wait_policy, true),
+        false => run(LOCKER.acquire_old_row(&locks, wait_policy)),
+    };
+    let granted = granted.map_err(explain_order)?;
     if granted.is_some() && policy == Policy::Wait {
         row_queue::pass(rel, place, &locks, held).map_err(explain_order)?;
     }
@@ -126,10 +131,10 @@ pub fn await_duplicate(rel: Handle, place: HeapRow) -> Result<bool> {
         return Ok(false);
     };
     // A helper may have changed it since the executor has found it.
-    let Some(locks) = row_locks::of_old_row(rel, &relation, place, Use::Duplicate)? else {
+    let Some(row) = row_locks::of_old_row(rel, &relation, place, Use::Duplicate)? else {
         return Ok(true);
     };
-    acquire(&locks, WaitPolicy::Wait {}, false)?;
+    acquire(&row.locks, WaitPolicy::Wait {}, false)?;
     Ok(row_locks::of_old_row(rel, &relation, place, Use::Duplicate)?.is_none())
 }
 
@@ -183,16 +188,21 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
     let puts_off = puts_off();
-    for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
-        match puts_off {
-            true => put_off_deferrable(value.lock, is_tentative)?,
-            false => change_deferrable(value.lock, is_tentative)?,
+    for Wanted {
+        lock, deferrable, ..
+    } in &wanted
+    {
+        match *deferrable {
+            Some(value) if lock.mode == Mode::Insert => add_value(value, puts_off, is_tentative)?,
+            Some(value) => remove_value(value, puts_off)?,
+            None => {}
         }
     }
+    wanted.retain(|wanted| wanted.deferrable.is_none());
     if !wanted.is_empty() {
         let locks: smallvec::SmallVec<Lock, 4> = wanted.iter().map(|w| w.lock).collect();
         if puts_off {
-            claim_later(&locks);
+            with(|s| s.transaction.claims.extend(locks));
         } else {
             // The heap has changed, so what was tried stays.
             LOCKER.keep_tried();
@@ -205,6 +215,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
         mut usage,
         has_twins,
         is_turn,
+        ..
     } in wanted.drain(..)
     {
         if is_turn {
@@ -226,90 +237,84 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
 }
 
 /// The lock that those share who remove a value of a deferrable unique index.
-fn of_removal(value: Lock, mode: Mode) -> Lock {
+fn of_removal(value: Value, mode: Mode) -> Lock {
     Lock::new(value.key.space, !value.key.id, mode)
 }
 
-/// Locks such a value that is removed, or added. As on one server, only its check waits for others.
-/// `is_tentative` says that a row may get it next, and is captured again then.
-fn change_deferrable(value: Lock, is_tentative: bool) -> Result<()> {
-    LOCKER.keep_tried();
-    if value.mode != Mode::Insert {
-        acquire(
-            &[of_removal(value, Mode::RowShared)],
-            WaitPolicy::Wait {},
-            true,
-        )?;
-        return note_value(value, Event::Removed);
+fn remove_value(value: Value, puts_off: bool) -> Result<()> {
+    if !puts_off {
+        LOCKER.keep_tried();
+        let lock = of_removal(value, Mode::RowShared);
+        acquire(&[lock], WaitPolicy::Wait {}, true)?;
     }
-    let granted = acquire(&[value], WaitPolicy::Claim {}, true)?;
-    match granted {
-        Some(gid) => ask::await_grant(gid)?,
-        None => {
-            with(|s| s.transaction.deferrable.rechecks = true);
-            group_locks::set_rechecks_unique(true);
-        }
-    }
-    let lock_gid = granted.map(|_| captured::now());
-    note_value(
-        value,
-        Event::Added {
-            is_tentative,
-            lock_gid,
-        },
-    )
+    note_value(value, Event::Removed)
 }
 
-/// As [`change_deferrable`], for a transaction that asks for its locks at COMMIT.
-fn put_off_deferrable(value: Lock, is_tentative: bool) -> Result<()> {
-    if value.mode != Mode::Insert {
-        return note_value(value, Event::Removed);
+/// Locks such a value that is added. As on one server, only its check waits for others.
+/// `is_tentative` says that a row may get it next, and is captured again then.
+fn add_value(value: Value, puts_off: bool, is_tentative: bool) -> Result<()> {
+    let lock = value.lock(Mode::Insert);
+    if puts_off {
+        with(|s| {
+            s.transaction.claims.push(lock);
+            s.transaction.deferrable.has_put_off = true;
+        });
     }
-    claim_later(&[value]);
-    let lock_gid = Some(captured::now());
-    note_value(
-        value,
-        Event::Added {
-            is_tentative,
-            lock_gid,
-        },
-    )
+    let lock_gid = (puts_off || claim_value(lock)?).then(captured::now);
+    let event = Event::Added {
+        is_tentative,
+        lock_gid,
+    };
+    note_value(value, event)
+}
+
+/// Returns false if another member has the lock. The value's check gets it then.
+fn claim_value(lock: Lock) -> Result<bool> {
+    LOCKER.keep_tried();
+    let Some(gid) = acquire(&[lock], WaitPolicy::Claim {}, true)? else {
+        with(|s| s.transaction.deferrable.rechecks = true);
+        group_locks::set_rechecks_unique(true);
+        return Ok(false);
+    };
+    ask::await_grant(gid).map(|()| true)
+}
+
+/// The value of a new row in such an index, if its check waits for other members.
+fn checked_value(rel: Handle, index: u32, tuple: Tuple) -> Result<Option<Value>> {
+    let relation = match with(|s| s.transaction.deferrable.rechecks) {
+        true => Some(relation_of(rel)?),
+        false => awaited(rel)?,
+    };
+    relation.map_or(Ok(None), |r| row_locks::of_value(rel, &r, index, tuple))
 }
 
 /// Called before the value of a new row in such an index is checked.
 pub fn before_check(rel: Handle, index: u32, tuple: Tuple) -> Result<()> {
-    let rechecks = with(|s| s.transaction.deferrable.rechecks);
-    let relation = if rechecks {
-        Some(relation_of(rel)?)
-    } else {
-        awaited(rel)?
-    };
-    let value = relation.map(|relation| row_locks::of_value(rel, &relation, index, tuple));
-    let Some(value) = value.transpose()?.flatten() else {
+    let Some(value) = checked_value(rel, index, tuple)? else {
         return Ok(());
     };
-    if rechecks {
-        acquire(&[value], WaitPolicy::Wait {}, true)?;
+    if with(|s| s.transaction.deferrable.rechecks) {
+        acquire(&[value.lock(Mode::Insert)], WaitPolicy::Wait {}, true)?;
     }
-    acquire(
-        &[of_removal(value, Mode::NoKeyUpdate)],
-        WaitPolicy::Wait {},
-        false,
-    )?;
-    note_value(value, Event::Checked(captured::now()))
+    let removal = of_removal(value, Mode::NoKeyUpdate);
+    acquire(&[removal], WaitPolicy::Wait {}, false).map(drop)
 }
 
-fn note_value(value: Lock, event: Event) -> Result<()> {
-    let (value, subtransaction) = (value.key, transaction::current_subtransaction());
+/// Called when that check has passed. Returns whether it must look again.
+pub fn after_check(rel: Handle, index: u32, tuple: Tuple) -> Result<bool> {
+    let Some(value) = checked_value(rel, index, tuple)? else {
+        return Ok(false);
+    };
+    note_value(value, Event::Checked(captured::now())).map(|()| true)
+}
+
+fn note_value(value: Value, event: Event) -> Result<()> {
+    let subtransaction = transaction::current_subtransaction();
     let change = Change { value, event };
     match with(|s| s.transaction.deferrable.note(subtransaction, change)) {
         Some(key) => captured::enter().and_then(|()| captured::add_key(key)),
         None => Ok(()),
     }
-}
-
-fn claim_later(locks: &[Lock]) {
-    with(|s| s.transaction.claims.extend(locks));
 }
 
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `wait_policy`

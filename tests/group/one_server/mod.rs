@@ -48,6 +48,7 @@ mod tools;
 mod trips;
 mod two_phase;
 mod two_phase_slots;
+mod unique_values;
 mod whole_server;
 mod without_begin;
 

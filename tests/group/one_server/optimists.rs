@@ -1,6 +1,6 @@
 //! Sessions that ask for their row locks only at COMMIT.
 
-use super::{TABLE, Waiting, code, everywhere, fails, number, run, session, three, whole};
+use super::{TABLE, Waiting, code, everywhere, fails, number, run, session, text, three, whole};
 use local_group::server::wait_for;
 use pgr_core::limits::{KEYS_EXACT_MAX, LOSSES_BEFORE_WAITING};
 use postgres::Client;
@@ -162,5 +162,31 @@ fn one_with_more_rows_than_it_can_put_off_waits_for_the_rest() {
     run(&mut holder, "COMMIT");
     waiting.ends_with("00000");
     assert_eq!(number(&mut holder, "SELECT sum(v) FROM t"), last as i64 + 1);
+    group.assert_identical();
+}
+
+#[test]
+fn one_with_very_many_rows_fails_nobody_over_equal_rows_without_a_key() {
+    let last = KEYS_EXACT_MAX + 2000;
+    let group = three("optimists-twins", "CREATE TABLE h (v int4)");
+    // The equal rows are among those that it puts off, or among the rest.
+    for twin in [1, last] {
+        let fill = format!(
+            "TRUNCATE h; INSERT INTO h SELECT i FROM generate_series(1, {last}) i,
+            generate_series(1, 1 + (i = {twin})::int4)"
+        );
+        group.execute(2, &fill);
+        let mut waits = group.client(2);
+        let one = format!("SELECT min(ctid) FROM h WHERE v = {twin}");
+        let place = text(&mut waits, &one);
+        run(
+            &mut waits,
+            &format!("BEGIN; DELETE FROM h WHERE ctid = '{place}'"),
+        );
+        let mut optimist = group.optimist(2);
+        let update = format!("UPDATE h SET v = -v WHERE ctid <> '{place}'");
+        run(&mut optimist, &update);
+        run(&mut waits, "COMMIT");
+    }
     group.assert_identical();
 }

@@ -1,6 +1,6 @@
 //! Rows and keys.
 
-use super::{TABLE, Waiting, code, everywhere, fails, number, run, session, text, three};
+use super::{TABLE, Waiting, code, everywhere, number, run, session, text, three};
 use support::{group_with, options};
 
 const FAMILY: &str = "CREATE TABLE parent (id int4 PRIMARY KEY, name text UNIQUE, v int4);
@@ -170,115 +170,6 @@ fn a_deadlock_is_found_behind_the_queue_of_another_key_of_the_same_row() {
         codes.contains(&"40P01".into()) && !codes.contains(&"57014".into()),
         "{codes:?}"
     );
-}
-
-#[test]
-fn a_deferrable_value_that_a_transaction_has_given_up_fails_nobody() {
-    support::share_group();
-    let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE)";
-    let group = three("deferrable-given-up", init);
-    let many = "; INSERT INTO d SELECT -i, -i FROM generate_series(1, 5000) i";
-    for adds in ["", "ON CONFLICT (id) DO NOTHING", many] {
-        for removes in ["UPDATE d SET u = 6 WHERE id = 1", "DELETE FROM d"] {
-            let begin = format!(
-                "DELETE FROM d; COMMIT; BEGIN; INSERT INTO d VALUES (1, 5) {adds}; {removes}"
-            );
-            let mut first = session(&group, 2, &begin);
-            let waiting =
-                Waiting::begin_locally(&group, 2, group.client(2), "INSERT INTO d VALUES (2, 5)");
-            run(&mut first, "COMMIT");
-            waiting.ends_with("00000");
-        }
-    }
-    group.assert_identical();
-}
-
-#[test]
-fn a_deferrable_value_whose_duplicate_is_gone_at_its_check_commits() {
-    support::share_group();
-    let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
-    let group = three("deferrable-gone", init);
-    for (member, other) in [(1, 1), (2, 2), (2, 3)] {
-        let checked = "BEGIN; INSERT INTO d VALUES (3, 7); SET CONSTRAINTS ALL IMMEDIATE";
-        let mut first = session(&group, other, checked);
-        let mut second = session(&group, member, "BEGIN; INSERT INTO d VALUES (2, 7)");
-        run(&mut first, "COMMIT; DELETE FROM d WHERE id = 3");
-        run(&mut second, "COMMIT; DELETE FROM d");
-    }
-}
-
-#[test]
-fn a_deferrable_value_counts_again_when_its_removal_is_rolled_back() {
-    support::share_group();
-    let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
-    let group = three("deferrable-savepoint", init);
-    // With the further rows, the transaction has more values than it remembers.
-    for further in [0, 66_000] {
-        let begin = format!(
-            "DELETE FROM d; COMMIT; BEGIN; INSERT INTO d SELECT -i, -i FROM generate_series(1, {further}) i;
-            INSERT INTO d VALUES (1, 5); SAVEPOINT s; DELETE FROM d WHERE id = 1; ROLLBACK TO s; SET CONSTRAINTS ALL IMMEDIATE"
-        );
-        // The rival takes no lock before COMMIT, so only the first one's key can stop it.
-        let mut first = session(&group, 2, &begin);
-        let mut rival = session(
-            &group,
-            3,
-            "SET replication_row_locks = commit;
-            BEGIN; INSERT INTO d VALUES (2, 5); SET CONSTRAINTS ALL IMMEDIATE",
-        );
-        run(&mut first, "COMMIT");
-        fails(&mut rival, "COMMIT", "40001");
-    }
-    group.assert_identical();
-}
-
-/// An upsert is captured only after the indexes have checked it.
-#[test]
-fn an_upsert_does_not_pass_a_row_that_comes_after_its_check() {
-    support::share_group();
-    let init = "CREATE FUNCTION pause(id int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS
-            'BEGIN IF id < 0 THEN PERFORM pg_advisory_xact_lock_shared(1); END IF; RETURN id; END';
-        CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE); CREATE INDEX ON d (pause(id));
-        CREATE TABLE e (id int4 PRIMARY KEY, u int4, EXCLUDE (u WITH =)); CREATE INDEX ON e (pause(id))";
-    let group = three("upsert-late", init);
-    let mut gate = group.client(3);
-    for (table, row_locks, wanted) in [
-        ("d", "wait", ["00000", "23505"]),
-        ("e", "wait", ["00000", "23P01"]),
-        ("d", "commit", ["40001", "00000"]),
-        ("e", "commit", ["40001", "00000"]),
-    ] {
-        run(
-            &mut gate,
-            &format!("DELETE FROM {table}; COMMIT; SELECT pg_advisory_lock(1)"),
-        );
-        let upsert = format!("INSERT INTO {table} VALUES (-1, 5) ON CONFLICT (id) DO NOTHING");
-        let upsert = Waiting::begin(
-            &group,
-            group.client_with(2, "replication_row_locks", row_locks),
-            &upsert,
-        );
-        let insert = format!("INSERT INTO {table} VALUES (2, 5)");
-        let rival = (row_locks == "wait").then(|| Waiting::begin(&group, group.client(1), &insert));
-        let early = rival
-            .is_none()
-            .then(|| code(&group.client(1).batch_execute(&insert)).to_owned());
-        run(&mut gate, "SELECT pg_advisory_unlock(1)");
-        let found = [
-            Some(upsert.end().1),
-            early.or(rival.map(|rival| rival.end().1)),
-        ];
-        assert_eq!(
-            found,
-            wanted.map(|code| Some(code.to_owned())),
-            "{table}, {row_locks}"
-        );
-        assert_eq!(
-            number(&mut gate, &format!("SELECT count(*) FROM {table}")),
-            1
-        );
-    }
-    group.assert_identical();
 }
 
 #[test]

@@ -7,6 +7,10 @@ use super::state::Asker;
 use crate::ids::Gid;
 use crate::locks::key::{Lock, Mode};
 use crate::locks::request::{Acquire, KEYS_MAX, Locks, WaitPolicy};
+use crate::locks::table::Table;
+
+/// Whether the session with this slot need not ask for a lock.
+type Holds = fn(&Table<'_>, u32, Lock) -> bool;
 
 enum Step {
     /// The transaction has the first lock.
@@ -99,6 +103,28 @@ impl<B: Backend> Locker<B> {
         wait_policy: WaitPolicy,
         keeps: bool,
     ) -> Result<Option<Gid>, B> {
+        let holds: Holds = |table, me, lock| table.holds(me, lock);
+        self.acquire_missing(locks, wait_policy, keeps, holds).await
+    }
+
+    /// The same for a row that another transaction has made. This one may have its key as a new
+    /// one, after a speculative insertion that has failed, or for another value with that hash.
+    pub async fn acquire_old_row(
+        &self,
+        locks: &[Lock],
+        wait_policy: WaitPolicy,
+    ) -> Result<Option<Gid>, B> {
+        let holds: Holds = |table, me, lock| table.holds_old(me, lock);
+        self.acquire_missing(locks, wait_policy, true, holds).await
+    }
+
+    async fn acquire_missing(
+        &self,
+        locks: &[Lock],
+        wait_policy: WaitPolicy,
+        keeps: bool,
+        holds: Holds,
+    ) -> Result<Option<Gid>, B> {
         let (mut rest, mut gid) = (locks, Gid::ZERO);
         let held = self.row_count();
         // After each ordinary request, which may have waited, it asks for all the rest again.
@@ -108,7 +134,7 @@ impl<B: Backend> Locker<B> {
             let Some(fencing_token) = self.begin().await? else {
                 return Ok(Some(gid));
             };
-            let (locks, keeps, count) = match self.next_step(rest, fencing_token, keeps) {
+            let (locks, keeps, count) = match self.next_step(rest, fencing_token, keeps, holds) {
                 Step::Held => {
                     rest = &rest[1..];
                     continue;
@@ -159,7 +185,7 @@ impl<B: Backend> Locker<B> {
         Ok(Some(gid))
     }
 
-    fn next_step(&self, locks: &[Lock], fencing_token: u64, keeps: bool) -> Step {
+    fn next_step(&self, locks: &[Lock], fencing_token: u64, keeps: bool, holds: Holds) -> Step {
         let (me, subtransaction) = (self.0.slot(), self.0.subtransaction());
         let first = Locks::first_of(locks);
         self.with(|s| {
@@ -169,11 +195,11 @@ impl<B: Backend> Locker<B> {
                 t.round.get_or_insert_with(|| table.next_round(me));
                 let may_have = s.prefetch.asker.is_some() && table.fencing_token() == fencing_token;
                 let is_new = |lock: &&Lock| {
-                    !(table.holds(me, **lock) || may_have && table.has_prefetched(me, **lock))
+                    !(holds(table, me, **lock) || may_have && table.has_prefetched(me, **lock))
                 };
                 let count = first.iter().take_while(is_new).count();
                 if count == 0 {
-                    if keeps && !table.holds(me, first[0]) && table.adopt(me, first[0]) {
+                    if keeps && !holds(table, me, first[0]) && table.adopt(me, first[0]) {
                         t.rows += 1;
                     }
                     return Step::Held;

@@ -1036,6 +1036,16 @@ pgr_check_unique(Relation table, Oid index, TupleTableSlot *slot)
 		pgr_do_check_unique(table, index, ExecFetchSlotHeapTuple(slot, false, NULL));
 }
 
+extern bool pgr_do_checks_again(Relation table, Oid index, HeapTuple tuple);
+
+/* That check has passed.  Must it look again, for what has committed while it waited? */
+static inline bool
+pgr_checks_again(Relation table, Oid index, TupleTableSlot *slot)
+{
+	return pgr_replicated() &&
+		pgr_do_checks_again(table, index, ExecFetchSlotHeapTuple(slot, false, NULL));
+}
+
 /* The process no longer has a lock in this mode.  Raises nothing. */
 static inline void
 pgr_unlocked(const LOCKTAG *tag, LOCKMODE mode)
