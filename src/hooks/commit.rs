@@ -8,7 +8,7 @@ use crate::process::{commit_order, xact_log};
 use crate::utility;
 use crate::worker::{commit, locks, outcome};
 use pgr_core::ids::Gid;
-use std::ffi::c_char;
+use std::ffi::{c_char, c_int};
 
 /// GID for the commit record of the current transaction; 0 if it has none.
 #[unsafe(no_mangle)]
@@ -67,8 +67,13 @@ extern "C" fn pgr_aborted_status(xid: u64) -> *const c_char {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_do_commit_logged(end: u64) {
-    boundary_nofail(|| commit_order::logged(end));
+unsafe extern "C" fn pgr_do_commit_logged(end: u64, xid: u32, children: *const u32, count: c_int) {
+    let children = match count {
+        0 => &[],
+        // SAFETY: PostgreSQL passes so many XIDs.
+        _ => unsafe { std::slice::from_raw_parts(children, count as usize) },
+    };
+    boundary_nofail(|| commit_order::logged(end, xid, children));
 }
 
 #[unsafe(no_mangle)]

@@ -51,7 +51,7 @@ extern "C" fn pgr_do_before_later_snapshot() {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_committed() {
-    boundary_nofail(consistency::after_commit);
+    boundary(consistency::after_commit);
 }
 
 /// Transactions of the session wait for the GID in `replication_read_after`.

@@ -2,7 +2,7 @@
 
 use crate::commands::group_xids;
 use crate::pg::guard::{boundary, boundary_nofail};
-use crate::process::xact_log;
+use crate::process::{answers, xact_log};
 use crate::worker::group_xid;
 use pgr_core::xact_log::id;
 use std::cell::RefCell;
@@ -32,6 +32,7 @@ extern "C" fn pgr_group_xmin(xid: u32, is_own: bool) -> u32 {
 unsafe extern "C" fn pgr_current_snapshot(running: *mut u32) -> *const u64 {
     thread_local!(static IDS: RefCell<Vec<u64>> = RefCell::default());
     let (first, count) = boundary(|| {
+        answers::meet_shown();
         IDS.set(group_xids::snapshot()?);
         Ok(IDS.with_borrow(|ids| (ids.as_ptr(), ids.len())))
     });
@@ -42,6 +43,7 @@ unsafe extern "C" fn pgr_current_snapshot(running: *mut u32) -> *const u64 {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_committing_xid(shown: u32) -> u32 {
+    boundary_nofail(answers::meet_shown);
     boundary(|| group_xids::committing_xid(shown))
 }
 
@@ -52,6 +54,7 @@ extern "C" fn pgr_xid_age(shown: u32, own_age: i32) -> i32 {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_group_xid_status(xid: u64, status: *mut *const c_char) -> bool {
+    boundary_nofail(answers::meet_shown);
     let Some(number) = group_xids::number_in(xid) else {
         return false;
     };

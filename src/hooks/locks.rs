@@ -9,6 +9,7 @@ use crate::pg::group_locks::{Contended, HeapRow, is_of_catalog};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::sys;
+use crate::process::answers;
 use crate::worker::ahead;
 use crate::worker::locks::rows::{self, Policy};
 use crate::worker::locks::{catalog_rows, catalogs, objects, prepared, refusals};
@@ -39,6 +40,10 @@ extern "C" fn pgr_do_lock(
     is_session: bool,
     dont_wait: bool,
 ) -> bool {
+    // A session of this member may release it without a word to the group's grant.
+    if u32::from(tag.locktag_type) == sys::LOCKTAG_ADVISORY {
+        boundary_nofail(answers::meet_shown);
+    }
     let ask = || match is_of_catalog(tag) {
         true => catalogs::before_lock(tag, mode, !dont_wait),
         false => objects::before_lock(tag, mode, is_session, !dont_wait),

@@ -4,6 +4,7 @@
 #![allow(clippy::missing_safety_doc)] // That header states the contracts.
 
 mod ahead;
+mod answers;
 mod bgworker;
 mod capture;
 mod columns;

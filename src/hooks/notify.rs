@@ -3,6 +3,8 @@
 use super::capture::capture;
 use crate::capture::notify;
 use crate::pg::guard::boundary_nofail;
+use crate::pg::shmem;
+use crate::worker::fresh;
 use std::ffi::{CStr, c_char, c_int};
 
 #[unsafe(no_mangle)]
@@ -19,5 +21,5 @@ extern "C" fn pgr_notify_queue_full(pid: c_int) {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_before_notifying() {
-    crate::pg::guard::boundary_nofail(crate::worker::fresh::before_notifying);
+    boundary_nofail(|| fresh::spread(shmem::order().shown_at_most()));
 }

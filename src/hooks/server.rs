@@ -4,8 +4,8 @@ use super::bgworker;
 use crate::member::template_copier;
 use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
-use crate::pg::{group_locks, guc, shmem, sys, xact_log};
-use crate::process::{configuration, databases, drain, membership, singleton};
+use crate::pg::{backend, group_locks, guc, shmem, sys, xact_log};
+use crate::process::{answers, configuration, databases, drain, membership, singleton};
 use crate::worker::locks::session;
 use crate::worker::login;
 use pgr_core::shmem::part::ProcessKind;
@@ -103,6 +103,9 @@ extern "C" fn pgr_backend_gate() {
             super::transactions::watch()?;
             databases::load_own()?;
             singleton::enter_session()?;
+            if backend::may_reach_client() {
+                answers::begin_session();
+            }
         }
         membership::refresh();
         bgworker::gate()?;

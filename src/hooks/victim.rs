@@ -3,6 +3,7 @@
 use crate::apply::blocked;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{backend, sys};
+use crate::process::answers;
 use crate::worker::locks::local_wait;
 use crate::worker::{preparing, victim};
 use std::ffi::{c_char, c_int};
@@ -94,6 +95,7 @@ unsafe extern "C" fn pgr_do_blocked(tag: *const sys::LOCKTAG, mode: c_int) {
         if backend::is_helper() {
             blocked::look(tag, mode)
         } else {
+            answers::meet_shown();
             local_wait::look(tag, mode)
         }
     });

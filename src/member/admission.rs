@@ -6,7 +6,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::shmem;
 use crate::process::announce::announce;
-use crate::process::{databases, left, membership};
+use crate::process::{answers, databases, left, membership};
 use pgr_core::datadir::database_list::List;
 use pgr_core::datadir::group_file::{DIR, State};
 use pgr_core::datadir::join_signal;
@@ -21,6 +21,9 @@ use std::sync::atomic::Ordering;
 
 /// Sets the group that this server is about to belong to, and the position of its data.
 pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
+    if shmem::group().id() != group {
+        answers::forget_group();
+    }
     shmem::group().group_id.store(group.0, Ordering::Relaxed);
     shmem::group().group_name.set(name);
     shmem::group().set_column_versions(false);
@@ -33,6 +36,7 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     crate::pg::group_locks::with_table(|table| table.stocks.clear());
     shmem::reports().lacking_gid.store(0, Ordering::SeqCst);
     shmem::lock_state().forget_group();
+    shmem::order().recent.clear();
     shmem::order().replaced_gid.store(0, Ordering::SeqCst);
     shmem::reports().catalog_gid.store(0, Ordering::SeqCst);
     shmem::reports().login_gid.store(0, Ordering::SeqCst);

@@ -292,6 +292,13 @@ pub fn is_postmaster() -> bool {
     !unsafe { sys::IsUnderPostmaster }
 }
 
+/// Whether this process has a client, or reads for one as a parallel worker.
+#[must_use]
+pub fn may_reach_client() -> bool {
+    // SAFETY: variables of this process.
+    unsafe { !sys::MyProcPort.is_null() || sys::pgr_shim_leader_slot() != sys::MyProcNumber }
+}
+
 /// Whether this process serves a client.
 #[must_use]
 pub fn is_client() -> bool {

@@ -1,6 +1,7 @@
 //! Safe bindings to PostgreSQL. See `README.md` in this folder.
 
 pub mod activity;
+pub mod answers;
 pub mod backend;
 pub mod background;
 pub mod catalog;

@@ -201,6 +201,13 @@ pub fn is_deferrable() -> bool {
     unsafe { sys::XactDeferrable }
 }
 
+/// Whether a transaction runs, and is neither committing nor rolling back.
+#[must_use]
+pub fn is_in_progress() -> bool {
+    // SAFETY: reads the state of this process.
+    unsafe { sys::IsTransactionState() }
+}
+
 /// Whether the transaction has an XID, which it needs before it can change anything.
 #[must_use]
 pub fn has_xid() -> bool {

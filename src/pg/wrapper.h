@@ -72,6 +72,7 @@
 #include "replication/origin.h"
 #include "replication/postgres_r.h"
 #include "replication/postgres_r_ahead.h"
+#include "replication/postgres_r_answers.h"
 #include "replication/postgres_r_columns.h"
 #include "replication/postgres_r_configuration.h"
 #include "replication/postgres_r_failover.h"

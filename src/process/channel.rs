@@ -127,6 +127,11 @@ pub fn report(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
     Ok(())
 }
 
+/// Wakes the coordinator if it waits for commits to show. Helpers do so by their reports.
+pub fn note_shown() {
+    wake::note(shmem::shared(), shmem::my_slot());
+}
+
 /// Returns the next message for a worker, if there is one. Answers about fragments and versions of
 /// columns are stored, because they can come during any wait.
 pub fn receive() -> Option<ToWorker> {

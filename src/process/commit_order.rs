@@ -1,7 +1,7 @@
 //! The commit order. Commit records are written in GID order, and transactions become visible in
 //! GID order.
 
-use super::channel::set_phase;
+use super::channel::{self, set_phase};
 use super::wait::Wait;
 use crate::pg::commit_gid::Commit;
 use crate::pg::{backend, commit_gid, latch, shmem, sys};
@@ -55,9 +55,11 @@ pub fn withdraw(gid: Gid) {
     }
 }
 
-/// Passes the turn on after the commit record was written to WAL, which ends at `end`. This runs in
-/// a critical section, so it may use only atomics and a latch.
-pub fn logged(end: u64) {
+/// Passes the turn on after the commit record of these XIDs was written to WAL, which ends at
+/// `end`. This runs in a critical section, so it may use only atomics and a latch.
+pub fn logged(end: u64, xid: u32, children: &[u32]) {
+    let acknowledged = shmem::lock_state().acknowledged();
+    (shmem::order().recent).publish(commit_gid::get(), xid, children, acknowledged);
     shmem::server().logged_lsn.store(end, Ordering::Relaxed);
     let next = shmem::order()
         .logged
@@ -94,6 +96,9 @@ pub fn visible() {
     shmem::order().dependents.passed(last, wake);
     let wants = shmem::shared().slots().iter().map(|s| &s.wants_gid);
     shmem::order().readers.passed(last, wants, wake);
+    if !backend::is_helper() {
+        channel::note_shown();
+    }
     commit_gid::wake_senders();
     commit_gid::clear();
     backend::forget_cancel();

@@ -1,6 +1,7 @@
 //! Parts that every process of a server in a group needs. See `README.md`.
 
 pub mod announce;
+pub mod answers;
 pub mod channel;
 pub mod commit_order;
 pub mod configuration;

@@ -223,8 +223,7 @@ pub fn replay_wait() -> Result<()> {
     replorigin::restore();
     let (gid, local_lost) = state::completion(|c| std::mem::take(&mut c.replaced));
     if !barrier::await_own_commit(gid) {
-        let message = "the transaction is committed, but this server may not show it yet";
-        elog::log(sys::WARNING, message);
+        consistency::note_unshown();
     }
     backend::forget_cancel();
     shmem::sessions()
@@ -232,6 +231,8 @@ pub fn replay_wait() -> Result<()> {
         .commits
         .fetch_add(1, Ordering::Relaxed);
     if local_lost {
+        // The next error tells more than this one would.
+        let _ = consistency::after_commit();
         Err(outcome::session_effects_lost())
     } else {
         Ok(())

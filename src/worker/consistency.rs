@@ -5,16 +5,16 @@ use super::barrier::{self, ask, await_shown, await_visible_unless, catch_up};
 use super::errors::serialization;
 use super::locks::session;
 use super::state::{self, Answered};
-use super::{abort_request, fresh};
+use super::{abort_request, fresh, outcome};
 use crate::capture::change;
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::{self, Reads};
-use crate::pg::{backend, elog, news, query, replorigin, shmem, sys, transaction};
+use crate::pg::{backend, news, query, replorigin, shmem, sys, transaction};
 use crate::process::disks::{self, is_stalled};
 use crate::process::starting::{self, StartStage};
 use crate::process::wait::{self, Topic, Wait};
-use crate::process::{channel, membership};
+use crate::process::{answers, channel, membership};
 use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::clock;
@@ -164,8 +164,12 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
         Some(gid) => !await_visible_unless(gid, EVENT, abort_request::is_hopeless)? && is_stalled(),
         None => false,
     };
-    let gid = gid.filter(|_| !is_stuck);
+    let gid = gid.filter(|_| !is_stuck && answers::await_inherited());
+    if gid.is_none() && reads == Reads::Before {
+        return Err(unordered());
+    }
     fresh::note(gid.is_some());
+    answers::begin_statement(gid.is_some());
     let gid = gid.filter(lacks);
     query::set_waited(gid.map_or(Ok(true), await_for_statement)?);
     state::session(|s| s.fresh_at = news);
@@ -278,6 +282,12 @@ pub fn await_acknowledged(gid: Gid) {
     backend::set_awaits_shown(true);
 }
 
+/// Notes that this member has not shown the session's commit in time.
+pub fn note_unshown() {
+    state::completion(|c| c.is_unshown = true);
+    backend::set_awaits_shown(true);
+}
+
 /// Makes the session pause after its commit, because a member falls behind.
 pub fn pause_after_commit() {
     state::completion(|c| c.pauses = true);
@@ -302,24 +312,22 @@ fn pause(longest: Duration) {
 
 /// Waits after the commit, when the transaction holds nothing any more: for a moment if a member
 /// falls behind, and for all members if the session wants that. The transaction is committed, so
-/// this function raises no error.
-pub fn after_commit() {
+/// the only error says that it may not show everywhere.
+pub fn after_commit() -> Result<()> {
     backend::set_awaits_shown(false);
     if state::completion(|c| std::mem::take(&mut c.pauses)) {
         pause(guc::max_lag().unwrap_or_default());
     }
     let gid = state::completion(|c| std::mem::take(&mut c.awaited));
+    let is_unshown = state::completion(|c| std::mem::take(&mut c.is_unshown));
     let is_seen = fresh::await_commit(state::completion(|c| std::mem::take(&mut c.unacknowledged)))
         && (gid == Gid::ZERO || await_shown(gid));
     // As in a wait for a synchronous standby, a termination still ends the session.
     backend::forget_cancel();
-    if is_seen {
-        return;
+    match is_seen && !is_unshown || backend::is_exiting() {
+        true => Ok(()),
+        false => Err(outcome::unconfirmed()),
     }
-    elog::log(
-        sys::WARNING,
-        "the transaction is committed, but some members of the replication group may not show it yet",
-    );
 }
 
 /// The error for a statement that must see what the group has acknowledged, and can't.

@@ -10,7 +10,7 @@ use crate::pg::{backend, elog, latch, shmem, sys, transaction};
 use crate::process::disks::is_stalled;
 use crate::process::membership::{self, is_repairing, may_see_old_data};
 use crate::process::wait::{self, RequiredState, Topic, Wait};
-use crate::process::{channel, left};
+use crate::process::{answers, channel, left};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
 use pgr_core::locks::request::Question;
@@ -168,13 +168,11 @@ pub fn await_commit(gid: Gid) -> bool {
     is_acknowledged(gid)
 }
 
-/// Waits until statements on all members see a GID that this member has, if the session's commits
-/// would wait for that.
+/// Holds the session's output until statements on all members see a GID that this member has, if
+/// its commits would wait for that.
 pub fn spread(gid: Gid) {
-    if is_awaited() && !is_acknowledged(gid) {
-        channel::attach(false);
-        let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY);
-        ask::ask_quietly(Question::Spread { gid }, wait, || is_over(gid));
+    if is_awaited() {
+        answers::hold_for(gid);
     }
 }
 
@@ -184,10 +182,4 @@ pub fn spread_delivered(gid: Gid, wait: Wait) -> bool {
     // Even if the others have promised it, this member must do so, too.
     ask::ask_quietly(Question::Spread { gid }, wait, || false);
     is_acknowledged(gid)
-}
-
-/// Called before a listener gets notifications. Its client may react by reading on any member, so
-/// all of them must see the commits that have sent the notifications.
-pub fn before_notifying() {
-    spread(shmem::order().logged.passed());
 }

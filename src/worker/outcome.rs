@@ -26,6 +26,16 @@ pub fn unknown(xid: u64) -> PgError {
     .hint(format!("SELECT pg_xact_status('{xid}') on this server tells when the group is back. Don't run it again before."))
 }
 
+/// The error if a transaction is committed, but a later statement might not see it.
+pub fn unconfirmed() -> PgError {
+    PgError::new(
+        UNKNOWN,
+        "the transaction is committed, but the replication group has not confirmed that it shows",
+    )
+    .detail("It will be there on all members. A statement that begins now may still miss it.")
+    .hint("Don't run it again.")
+}
+
 /// The error for a statement that helpers carry out, and whose outcome is not known. `view` shows
 /// the result.
 pub fn unknown_statement(statement: &str, view: &str) -> PgError {

@@ -108,6 +108,8 @@ pub(super) struct Completion {
     pub unacknowledged: Gid,
     /// Its GID, if that must become visible on all members.
     pub awaited: Gid,
+    /// Whether this member has failed to show it in time.
+    pub is_unshown: bool,
     /// Whether the session must pause.
     pub pauses: bool,
 }
@@ -154,6 +156,7 @@ impl State {
             replaced: (Gid::ZERO, false),
             unacknowledged: Gid::ZERO,
             awaited: Gid::ZERO,
+            is_unshown: false,
             pauses: false,
         },
         message: Message {

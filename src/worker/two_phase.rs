@@ -179,10 +179,7 @@ pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
             Ok(Some(gid)) => {
                 last_commit::passed(gid);
                 if !barrier::await_own_commit(gid) {
-                    elog::log(
-                        sys::WARNING,
-                        "the prepared transaction is finished, but this server may not show that yet",
-                    );
+                    return Err(outcome::unconfirmed());
                 }
                 fresh::spread(gid);
                 backend::forget_cancel();

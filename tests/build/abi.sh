@@ -27,7 +27,7 @@ done < <(tac "$top/pg-patches/series")
 # Prints what a module has compiled in, a fact a line.
 facts() { # folder
 	local include=$1/src/include
-	local compile=("${CC:-gcc}" -D_GNU_SOURCE -I"$include" -I"$generated" "$work/module.c")
+	local compile=("${CC:-gcc}" -D_GNU_SOURCE -I"$include" -I"$generated" -I"$trees/src/src/interfaces/libpq" "$work/module.c")
 	perl "$trees/src/src/backend/storage/lmgr/generate-lwlocknames.pl" -o "$include/storage" "$include/storage/lwlocklist.h" "$1/$events"
 	perl "$trees/src/${events%/*}/generate-wait_event_types.pl" --outdir "$include/utils" --code "$1/$events"
 	"${compile[@]}" -g -fno-eliminate-unused-debug-types -c -o "$1/module.o"

@@ -123,8 +123,8 @@ fn a_commit_waits_until_all_members_show_it() {
     let insert = |mut after: Client, id: i32| {
         std::thread::spawn(move || {
             let done = after.execute("INSERT INTO t VALUES ($1, 1)", &[&id]);
-            done.expect("insert");
-            after
+            let code = done.map_err(|e| e.code().map(|code| code.code().to_owned()));
+            (after, code)
         })
     };
     let mut here = client(&group, 1, "eventual");
@@ -136,14 +136,16 @@ fn a_commit_waits_until_all_members_show_it() {
     here.execute("UPDATE t SET v = 2", &[]).expect("update");
     assert!(!writer.is_finished());
     drop(held);
-    let after = writer.join().expect("the writer");
+    let (after, outcome) = writer.join().expect("the writer");
+    assert_eq!(outcome, Ok(1));
 
-    // A cancel ends the wait and not the transaction.
+    // A cancel ends the wait and not the transaction. The client is not told that all show it.
     let held = Held::commits(&group, 2);
     let writer = insert(after, 2);
     let pid = await_waiting(&group, 1, "ReplicationConsistency");
     group.execute(1, &format!("SELECT pg_cancel_backend({pid})"));
-    let mut after = writer.join().expect("the writer");
+    let (mut after, outcome) = writer.join().expect("the writer");
+    assert_eq!(outcome, Err(Some("PR003".into())));
     assert_eq!(rows(&mut after), 2);
 
     drop(held);

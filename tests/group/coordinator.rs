@@ -167,7 +167,9 @@ fn a_session_whose_member_fails_during_commit_is_told_what_it_lost() {
         let is_lost = kept.contains("mine") || kept.contains("my.tenant");
         let code = outcome.err().and_then(|e| e.code().cloned());
         let code = code.as_ref().map(postgres::error::SqlState::code);
-        assert_eq!(code, is_lost.then_some("PR002"), "{kept}");
+        // This member will never show the commit.
+        let wanted = if is_lost { "PR002" } else { "PR003" };
+        assert_eq!(code, Some(wanted), "{kept}");
         let is_kept: bool = client.query_one(kept, &[]).expect(kept).get(0);
         assert_eq!(is_kept, !is_lost, "{kept}");
     }

@@ -62,6 +62,8 @@ pub enum Plant {
     NoSearch,
     /// COMMIT does not wait for the members that have a read lease.
     EarlyAcknowledgement,
+    /// A reader tells of all that its member shows.
+    AnswersAtOnce,
     /// A clock is far slower than leases allow for.
     SlowClock,
     /// The home of the sequence hands out values although its lease has run out.

@@ -46,6 +46,8 @@ pub struct SharedLockState {
     pub(super) must_see: AtomicU64,
     /// The GID that all members with a lease have promised.
     pub(super) acknowledged: AtomicU64,
+    /// What the server showed when the manager began.
+    pub(super) inherited: AtomicU64,
     /// Counts of remote strong locks, by the hashes of their keys.
     remote_locks: [RemoteLockBucket; REMOTE_LOCK_BUCKETS],
 }
@@ -88,6 +90,7 @@ impl Default for SharedLockState {
             advisory_until: AtomicU64::default(),
             must_see: AtomicU64::default(),
             acknowledged: AtomicU64::default(),
+            inherited: AtomicU64::default(),
             remote_locks: std::array::from_fn(|_| RemoteLockBucket::default()),
         }
     }
@@ -179,10 +182,11 @@ impl SharedLockState {
         self.resigned.load(SeqCst) == fencing_token
     }
 
-    /// Forgets the fencing tokens of an earlier group, whose numbers the next one uses again.
+    /// Forgets the fencing tokens and GIDs of an earlier group, whose numbers the next one uses again.
     pub fn forget_group(&self) {
         self.has_group.store(false, SeqCst);
         self.resigned.store(0, SeqCst);
+        self.acknowledged.store(0, SeqCst);
     }
 
     /// Whether this member has learnt within `lease` that it still has its fencing token.
@@ -218,6 +222,21 @@ impl SharedLockState {
     #[must_use]
     pub fn acknowledged(&self) -> Gid {
         Gid(self.acknowledged.load(SeqCst))
+    }
+
+    /// Whether a client may learn of a GID, if this member shows `visible`: all later statements
+    /// see it, here too.
+    #[must_use]
+    pub fn is_promised(&self, gid: Gid, visible: Gid) -> bool {
+        self.acknowledged() >= gid && (visible >= gid || self.must_see.load(SeqCst) >= gid.0)
+            || !self.has_group()
+    }
+
+    /// Commits up to this GID may have left no trace by which a reader could tell that they are
+    /// recent, because the server has restarted or the member has failed since.
+    #[must_use]
+    pub fn inherited(&self) -> Gid {
+        Gid(self.inherited.load(SeqCst))
     }
 
     /// Announces that a session takes a weak lock. Returns the GID that it must see first. `None`

@@ -211,7 +211,10 @@ impl<S: Server> Manager<S> {
 
     /// Whether [`Manager::drain`] has work as soon as the server shows another GID.
     pub fn awaits_apply(&self) -> bool {
-        self.promises.awaits_apply() || self.granting.awaits_apply() || self.prefetch.awaits_apply()
+        self.promises.awaits_apply()
+            || self.owes_listeners()
+            || self.granting.awaits_apply()
+            || self.prefetch.awaits_apply()
     }
 
     /// Whether [`Manager::drain`] has another slice of work at once.

@@ -194,6 +194,8 @@ pub struct CommitOrder {
     pub invalidating: AtomicU64,
     /// Hashes of changed rows, which members compare too.
     pub row_hashes: RowHashes,
+    /// The commits that a member may not have promised yet.
+    pub recent: super::recent::Recent,
 }
 
 impl CommitOrder {

@@ -82,6 +82,13 @@ pub struct ProcSlot {
     pub ticket: AtomicU64,
     /// GID that the process waits to see, 0 for none. Written by the process; see `readers.rs`.
     pub wants_gid: AtomicU64,
+    /// The last commit that the session has met in replicated data, and the last one that it has
+    /// met otherwise. Written by the process and its parallel workers.
+    pub met_in_data: AtomicU64,
+    /// See `met_in_data`.
+    pub met_otherwise: AtomicU64,
+    /// 1 if it counts as having met all that shows at its next output. Written likewise.
+    pub meets_shown: AtomicU32,
     /// The news that it waits for.
     pub watched: Watched,
     /// Whether it sleeps in a wait of this library. Written by the process.

@@ -24,6 +24,7 @@ pub mod part;
 pub mod ranges;
 pub mod readers;
 pub mod readings;
+pub mod recent;
 pub mod relay;
 pub mod role_oids;
 pub mod row_check;

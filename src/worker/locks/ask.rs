@@ -2,6 +2,7 @@
 
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{group_locks, shmem, sys};
+use crate::process::answers;
 use crate::process::channel::{self, slot};
 use crate::process::wait::{RequiredState, Wait};
 use crate::worker::errors::{busy, serialization, unavailable};
@@ -107,6 +108,7 @@ pub fn await_grant(gid: Gid) -> Result<()> {
             abort_request::is_hopeless,
         )?
     {
+        answers::meet_grant(gid);
         Ok(())
     } else if abort_request::is_deferred() {
         Err(serialization())
@@ -119,6 +121,7 @@ pub fn await_grant(gid: Gid) -> Result<()> {
 /// `None` if this member can't ask.
 pub fn survey(scope: Scope) -> Result<Option<Findings>> {
     channel::attach(false);
+    answers::meet_shown();
     let (wanted, is_lost) = (next_number(), || shmem::lock_state().fencing_token() == 0);
     if is_lost() || !send(wanted, Question::Survey { scope }) {
         return Ok(None);

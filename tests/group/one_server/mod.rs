@@ -2,6 +2,7 @@
 
 mod activity;
 mod advisory;
+mod answers;
 mod bystanders;
 mod catalogs;
 mod commit_times;

@@ -16,6 +16,8 @@ pub struct Habits {
     pub dawdling: u64,
     /// Steps in which a session that waits is cancelled.
     pub cancelling: u64,
+    /// Requests ahead that take only the first free rows.
+    pub skipping: u64,
     /// Requests that ask for the home of their relation.
     pub fetching: u64,
     /// Whether only the sequence is asked for in that way, so that the table stays with the leader.
@@ -88,6 +90,17 @@ impl Habits {
                 cancelling: 0,
                 ..any
             },
+            Plant::GivesNoNotice => Habits {
+                skipping: 900,
+                cancelling: 20,
+                elects: false,
+                drawing: 0,
+                guessing: 1000,
+                borrowing: 0,
+                optimism: 0,
+                dawdling: 900,
+                ..any
+            },
             Plant::KeepsPrefetched => Habits {
                 has_order: true,
                 guessing: 1000,
@@ -140,6 +153,7 @@ impl Habits {
             elects: rng.per_mille(30),
             dawdling: rng.pick(&[0, 500, 900, 995]),
             cancelling: rng.pick(&[0, 0, 20]),
+            skipping: 200,
             fetching: rng.pick(&[0, 100]),
             leaves_table: false,
             drawing: rng.pick(&[250, 250, 250, 950]),

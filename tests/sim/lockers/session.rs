@@ -408,6 +408,21 @@ impl Session {
         }
     }
 
+    /// A reader has met the last commit that its member shows. Its client learns of that if the
+    /// answer need not be held; otherwise it may ask for the promises.
+    fn tell_what_shows(&mut self, c: &mut Context<'_>, may_ask: bool) {
+        let (lock_state, gid) = (&c.machine.lock_state, c.machine.visible());
+        if !lock_state.has_group() {
+            return;
+        }
+        if lock_state.is_promised(gid, gid) || c.plant == Plant::AnswersAtOnce {
+            c.check.acknowledged = c.check.acknowledged.max(gid);
+        } else if may_ask && c.rng.per_mille(100) {
+            c.check.count("held answer");
+            self.locker.0.hint(Question::Spread { gid });
+        }
+    }
+
     fn begin(&mut self, c: &mut Context<'_>, may_begin: bool) {
         c.check.rivals.ends((c.site, self.slot), c.now);
         let lock_state = &c.machine.lock_state;
@@ -416,6 +431,7 @@ impl Session {
             assert!(seen >= needed, "stale read: {seen} after {needed}");
             c.check.count("leased read");
         }
+        self.tell_what_shows(c, may_begin);
         if !may_begin
             || lock_state.fencing_token() == 0
             || !lock_state.is_confirmed(c.machine.now(), READ_LEASE) && c.rng.per_mille(900)

@@ -5,6 +5,9 @@
 //! reads there, it promises what it has only delivered. Then its statements wait until it shows
 //! that.
 //!
+//! The origin of a commit always gets the promises. The others need them only when a session has met
+//! the commit. They get them unasked while commits are rare, and for a while after they have asked.
+//!
 //! Why a read under a lease misses no acknowledged commit: a member relies on its lease for
 //! `READ_LEASE` from the moment at which it *asked* for a read barrier, if that barrier was reached
 //! with the lease intact. So a revocation was ordered after this moment. A member that delivers the
@@ -20,12 +23,17 @@ use crate::locks::frame::{Frame, Ticket};
 use crate::locks::link;
 use crate::locks::request::Answer;
 use crate::locks::server::Server;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 /// Frames go through the leader when none has come directly for so many ticks.
 const RELAY_TICKS: u32 = 3;
+/// A member that has asked for a promise gets all later ones for so many ticks.
+const FOLLOW_TICKS: u32 = 5;
+/// So many promises of a tick go to all members.
+const TOLD_TO_ALL_MAX: u32 = 16;
 
 /// Another member.
 #[derive(Debug, Default)]
@@ -38,6 +46,10 @@ pub(super) struct Peer {
     owed: BTreeSet<Gid>,
     /// The GID that the next frame asks for.
     pub wanted: Gid,
+    /// The last GID that was asked for since the last tick.
+    asked: Gid,
+    /// Ticks for which it still gets all promises.
+    follows: u32,
     /// Whether it needs a frame, even without a message.
     pub is_due: bool,
     /// Ticks since a frame has come over its own connection.
@@ -57,7 +69,9 @@ pub(super) struct State {
     pub peers: BTreeMap<MemberId, Peer>,
     /// What this member has promised.
     pub promised: Gid,
-    /// Sessions by the GID that they wait for. Number 0 stands for a commit.
+    /// The last promise that went to those who listen, and how many have in this tick.
+    told: (Gid, u32),
+    /// Sessions by the GID that they wait for. Number 0 wants only to be woken.
     waiting: BTreeMap<(Gid, u32), u64>,
     /// Until then, a member may rely on a lease that it has lost.
     pub frozen_until: Duration,
@@ -70,6 +84,10 @@ pub(super) struct State {
 impl State {
     pub fn awaits_apply(&self) -> bool {
         self.peers.values().any(|peer| !peer.owed.is_empty())
+    }
+
+    fn listens(&self, peer: &Peer) -> bool {
+        self.told.1 < TOLD_TO_ALL_MAX || peer.follows > 0
     }
 }
 
@@ -98,12 +116,12 @@ impl<S: Server> Manager<S> {
         declines(self.me) && (self.lessees()).any(|(other, _)| !declines(other) || other < self.me)
     }
 
-    /// Resets what an earlier incarnation has published. Its GIDs may be those of another group.
+    /// Resets what an earlier incarnation has promised.
     pub(super) fn forget_promises(&mut self) {
         let lock_state = self.server.lock_state();
         lock_state.has_lease.store(false, SeqCst);
         lock_state.must_see.store(0, SeqCst);
-        lock_state.acknowledged.store(0, SeqCst);
+        lock_state.inherited.store(self.server.visible().0, SeqCst);
     }
 
     pub(super) fn follow_leases(&mut self, old: &Directory) {
@@ -171,6 +189,30 @@ impl<S: Server> Manager<S> {
         self.promises.promised = self.promises.promised.max(self.last_gid);
     }
 
+    /// The members that get this one's next promise unasked.
+    fn listeners(&self) -> impl Iterator<Item = MemberId> {
+        let has_lease = self.own_fencing_token().is_some_and(|own| own.lease != 0);
+        let peers = self.promises.peers.iter().filter(move |(member, peer)| {
+            has_lease && self.links.contains_key(member) && self.promises.listens(peer)
+        });
+        peers.map(|(member, _)| *member)
+    }
+
+    /// Whether there is a promise to tell as soon as the server shows another GID.
+    pub(super) fn owes_listeners(&self) -> bool {
+        self.promises.promised < self.last_gid && self.listeners().next().is_some()
+    }
+
+    fn tell_listeners(&mut self) {
+        let (told, count) = self.promises.told;
+        if told < self.promises.promised {
+            for member in SmallVec::<MemberId, 8>::from_iter(self.listeners()) {
+                self.promises.peers.entry(member).or_default().is_due = true;
+            }
+            self.promises.told = (self.promises.promised, count.saturating_add(1));
+        }
+    }
+
     /// Handles a commit whose session waits for the promises.
     pub(super) fn awaited(&mut self, gid: Gid, origin: MemberId, slot: u32) {
         if origin != self.me {
@@ -196,9 +238,8 @@ impl<S: Server> Manager<S> {
         if self.server.visible() < gid {
             self.promise_delivered();
         }
-        self.promises
-            .waiting
-            .insert((gid, ticket.slot), ticket.number);
+        let number = self.promises.waiting.entry((gid, ticket.slot)).or_default();
+        *number = ticket.number.max(*number);
         self.ask_for_promises();
     }
 
@@ -208,8 +249,8 @@ impl<S: Server> Manager<S> {
         };
         for (member, _) in self.lessees().collect::<Vec<_>>() {
             let peer = self.promises.peers.entry(member).or_default();
-            if peer.promised < *gid {
-                (peer.wanted, peer.is_due) = (*gid, true);
+            if peer.promised.max(peer.asked) < *gid {
+                (peer.wanted, peer.asked, peer.is_due) = (*gid, *gid, true);
             }
         }
     }
@@ -232,6 +273,7 @@ impl<S: Server> Manager<S> {
         peer.promised = peer.promised.max(frame.promised);
         if frame.wanted != Gid::ZERO {
             peer.owed.insert(frame.wanted);
+            peer.follows = FOLLOW_TICKS;
         }
     }
 
@@ -296,6 +338,7 @@ impl<S: Server> Manager<S> {
                 peer.is_due = true;
             }
         }
+        self.tell_listeners();
         let gid = self.acknowledge();
         self.release_waiting(gid);
     }
@@ -304,6 +347,10 @@ impl<S: Server> Manager<S> {
         self.promises.had_readers = self.server.lock_state().has_readers.swap(false, Relaxed);
         if self.promises.awaits_apply() {
             self.promise_delivered();
+        }
+        self.promises.told.1 = 0;
+        for peer in self.promises.peers.values_mut() {
+            (peer.asked, peer.follows) = (Gid::ZERO, peer.follows.saturating_sub(1));
         }
         self.ask_for_promises();
         for (member, lease) in self.lessees().collect::<Vec<_>>() {

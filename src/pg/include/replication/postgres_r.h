@@ -619,14 +619,16 @@ pgr_pre_commit(void)
 	return true;
 }
 
-/* The commit record was inserted and ends at "end".  Critical section. */
-extern void pgr_do_commit_logged(XLogRecPtr end);
+/* The commit record of these XIDs was inserted and ends at "end".  Critical section. */
+extern void pgr_do_commit_logged(XLogRecPtr end, TransactionId xid,
+								 const TransactionId *children, int nchildren);
 
 static inline void
-pgr_commit_logged(XLogRecPtr end)
+pgr_commit_logged(XLogRecPtr end, TransactionId xid, const TransactionId *children,
+				  int nchildren)
 {
 	if (unlikely(pgr_commit_gid.gid != 0))
-		pgr_do_commit_logged(end);
+		pgr_do_commit_logged(end, xid, children, nchildren);
 }
 
 /*
@@ -826,8 +828,8 @@ pgr_capture_notify(const char *channel, const char *payload)
 extern void pgr_notify_queue_full(int32 pid);
 
 /*
- * A listener has the snapshot with which it reads the queue: waits until
- * statements on all members see as much.  Raises nothing.
+ * A listener has the snapshot with which it reads the queue: its output waits
+ * until statements on all members see as much.  Raises nothing.
  */
 extern void pgr_do_before_notifying(void);
 

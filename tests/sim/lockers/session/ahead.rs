@@ -26,7 +26,7 @@ impl Session {
                 (request.locks).extend(has_remote_locks(*lock).then(|| lock.as_remote_lock()));
             }
         }
-        if c.rng.per_mille(200) {
+        if c.rng.per_mille(c.habits.skipping) {
             let (limit, seen) = (c.rng.between(1, 3) as u32, c.machine.visible());
             request.locks.retain(|lock| lock.key.space.is_relation());
             request.choice = Some(Choice { limit, seen });
