@@ -73,11 +73,6 @@ extern "C" fn pgr_process_abort_interrupt() {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_victim_detail() -> *const c_char {
-    boundary_nofail(victim::detail)
-}
-
-#[unsafe(no_mangle)]
 extern "C" fn pgr_victim_raise() {
     boundary::<()>(|| Err(victim::lost()));
 }

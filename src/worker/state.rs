@@ -55,8 +55,8 @@ pub(super) struct Answered {
 
 /// What the client is told of a transaction that was aborted while it was idle.
 pub(super) struct Loss {
-    /// DETAIL of the error for the next command or message, with a final NUL byte.
-    pub detail: Vec<u8>,
+    /// DETAIL of the error for the next command or message.
+    pub detail: String,
     /// Whether the transaction has kept too much of the group log, and had no conflict.
     pub is_for_log: bool,
     /// Whether an empty block can stand in for it.
@@ -145,7 +145,7 @@ impl State {
             caught_up_in: -1,
             last_trip: None,
             loss: Loss {
-                detail: Vec::new(),
+                detail: String::new(),
                 is_for_log: false,
                 is_replaceable: false,
             },

@@ -15,7 +15,7 @@ use crate::process::channel::{self, slot};
 use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::conflicts::Kind;
-use std::ffi::{c_char, c_int};
+use std::ffi::c_int;
 use std::sync::atomic::Ordering;
 
 /// Signal handler. The check follows when interrupts are served.
@@ -78,7 +78,7 @@ pub fn serve() -> Result<()> {
         } else {
             backend::abort_block()?
         };
-        remember(&detail);
+        state::session(|s| s.loss.detail = detail);
         // The client may ignore an answer within a batch, for example a driver that sends Close. So
         // in a failed block each command gets the error again.
         backend::set_victim(failed_block);
@@ -121,15 +121,6 @@ fn is_for_log() -> bool {
     state::session(|s| s.loss.is_for_log)
 }
 
-/// DETAIL for commands of a failed transaction whose client doesn't know the reason yet. The
-/// pointer is valid until a call changes the text.
-pub fn detail() -> *const c_char {
-    state::session(|s| match s.loss.detail.is_empty() {
-        true => c"".as_ptr(),
-        false => s.loss.detail.as_ptr().cast(),
-    })
-}
-
 /// Called for a client's message after its transaction was aborted while idle. Returns the error as
 /// the answer. If the protocol allows no answer to this message, the next one gets it.
 pub fn tell(message: c_int) -> Result<()> {
@@ -167,7 +158,6 @@ fn told() -> Result<()> {
 
 /// The error for a session that was idle when it lost.
 pub fn lost() -> PgError {
-    let text = state::session(|s| String::from_utf8_lossy(&s.loss.detail).into_owned());
     let error = if is_for_log() {
         PgError::new(
             "53400",
@@ -177,13 +167,7 @@ pub fn lost() -> PgError {
     } else {
         serialization()
     };
-    error.detail(text.trim_end_matches('\0'))
-}
-
-fn remember(detail: &str) {
-    let mut text = detail.replace('\0', "?").into_bytes();
-    text.push(0);
-    state::session(|s| s.loss.detail = text);
+    error.detail(state::session(|s| s.loss.detail.clone()))
 }
 
 fn describe() -> String {

@@ -682,10 +682,10 @@ pgr_copy_read_interrupt(bool blocked)
 		pgr_do_copy_read_interrupt(blocked);
 }
 
-/* DETAIL for a victim: which relation, which member; a static string. */
-extern const char *pgr_victim_detail(void);
-
-/* COMMIT or ROLLBACK TO of a transaction that was aborted behind its session's back. */
+/*
+ * The error for each command of a transaction that was aborted behind its
+ * session's back.  It may take the place of one that is being built.
+ */
 pg_noreturn extern void pgr_victim_raise(void);
 
 /*
@@ -761,14 +761,6 @@ pgr_statement_known(bool ends)
 		pgr_tell_statement(ends);
 	if (unlikely(pgr_enabled))
 		pgr_ending = ends;
-}
-
-/* SQLSTATE for commands in a failed transaction block. */
-static inline int
-pgr_failed_xact_errcode(void)
-{
-	return unlikely(pgr_victim) ? ERRCODE_T_R_SERIALIZATION_FAILURE :
-		ERRCODE_IN_FAILED_SQL_TRANSACTION;
 }
 
 /*
