@@ -76,7 +76,7 @@ impl Connection {
         }
         while let Some(session) = &self.session
             && let Some(header) = self.received.first_chunk()
-            && let length = auth::length(*header)?
+            && let length = auth::length(*header, usize::MAX)?
             && self.received.len() >= HEADER_BYTES + SEAL_BYTES + length
         {
             let header = self.received.split_to(HEADER_BYTES + SEAL_BYTES);

@@ -395,10 +395,7 @@ pub(super) fn take_frame(inbox: &mut BytesMut, max: usize) -> Result<Option<Byte
     let Some(header) = inbox.first_chunk() else {
         return Ok(None);
     };
-    let len = auth::length(*header)?;
-    if len > max {
-        return Err(AuthError::TooLong);
-    }
+    let len = auth::length(*header, max)?;
     if inbox.len() - HEADER_BYTES < len {
         return Ok(None);
     }

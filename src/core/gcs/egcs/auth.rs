@@ -64,10 +64,10 @@ pub fn header(len: usize) -> [u8; HEADER_BYTES] {
     (len as u32).to_le_bytes()
 }
 
-/// Reverses [`header`]. The size is checked before memory is allocated for the payload.
-pub fn length(header: [u8; HEADER_BYTES]) -> Result<usize, AuthError> {
+/// Reverses [`header`]. A size above `max` is refused before memory is allocated for the payload.
+pub fn length(header: [u8; HEADER_BYTES], max: usize) -> Result<usize, AuthError> {
     Some(u32::from_le_bytes(header) as usize)
-        .filter(|len| *len <= FRAME_BYTES_MAX)
+        .filter(|len| *len <= max.min(FRAME_BYTES_MAX))
         .ok_or(AuthError::TooLong)
 }
 
@@ -423,8 +423,12 @@ mod tests {
 
     #[test]
     fn a_frame_has_a_bounded_length() {
-        assert_eq!(length(header(5)), Ok(5));
-        assert_eq!(length(u32::MAX.to_le_bytes()), Err(AuthError::TooLong));
+        assert_eq!(length(header(5), 5), Ok(5));
+        assert_eq!(length(header(5), 4), Err(AuthError::TooLong));
+        assert_eq!(
+            length(u32::MAX.to_le_bytes(), usize::MAX),
+            Err(AuthError::TooLong)
+        );
     }
 
     #[test]
