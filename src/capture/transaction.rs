@@ -516,6 +516,11 @@ impl Pending {
         (keys.into_iter()).try_for_each(|key| append_to(&mut self.builder, |b| b.key(key)))
     }
 
+    /// Replaces each key.
+    pub fn map_keys(&mut self, map: impl Fn(Key) -> Key) -> Result<()> {
+        append_to(&mut self.builder, |b| b.map_keys(Vec::new(), map))
+    }
+
     /// Adds the keys of everything that a SERIALIZABLE transaction has read.
     pub fn add_reads(&mut self) -> Result<()> {
         self.add_keys(serializable::take())

@@ -142,10 +142,13 @@ pub(super) fn certify(
     let mut last = match claimed {
         Some(claim) => LastLocks {
             claim,
-            enclosed: Vec::new(),
+            ..LastLocks::default()
         },
         None => group_locks::commit::before_multicast(&relations, &coarse, keys, may_enclose)?,
     };
+    if !last.shared.is_empty() {
+        pending.map_keys(|key| last.shared.certified(key))?;
+    }
     if !has_coarse {
         pending.add_keys(group_locks::deferrable_keys())?;
     }

@@ -5,6 +5,7 @@
 //! lose, both sides roll back. If the foreign server fails, both do, too. Otherwise the changeset
 //! follows, and can't lose any more.
 
+use super::locks::commit::LastLocks;
 use super::locks::locker::LOCKER;
 use super::locks::{self, ask};
 use super::state;
@@ -52,7 +53,9 @@ pub fn hold() -> Result<()> {
     let (mut keys, coarse) = captured::keys();
     keys.extend(group_xid::opened().map(group_xid::key));
     let relations = captured::relations();
-    let claim = locks::commit::before_multicast(&relations, &coarse, || keys.clone(), false)?.claim;
+    let LastLocks { claim, shared, .. } =
+        locks::commit::before_multicast(&relations, &coarse, || keys.clone(), false)?;
+    (keys.iter_mut()).for_each(|key| *key = shared.certified(*key));
     keys.extend(locks::deferrable_keys());
     keys.extend(locks::turns::last_keys());
     // Helpers may need the locks that have no keys.

@@ -699,6 +699,17 @@ impl<S: Sink> Builder<S> {
         Ok(())
     }
 
+    /// Replaces each key, after the last rollback. The keys go to `fresh`.
+    pub fn map_keys(&mut self, mut fresh: S, map: impl Fn(Key) -> Key) -> Result<(), Full> {
+        let mut last = BEFORE_FIRST;
+        for key in self.keys() {
+            append_key(&mut fresh, &mut last, map(key))?;
+        }
+        (self.keys, self.last_key) = (fresh, last);
+        self.recent = [None; RECENT_KEYS];
+        Ok(())
+    }
+
     /// Relations whose rows have lost their keys in [`Builder::coarsen`]. The caller must add keys
     /// of the relation.
     #[must_use]

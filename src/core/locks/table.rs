@@ -42,6 +42,8 @@ pub struct Record {
     /// Whether it travels with a changeset (`manager/enclosed.rs`). It is not granted, so only the
     /// commits of this member heed it.
     is_enclosed: bool,
+    /// Whether another session has committed with the key meanwhile, in a conflicting mode.
+    is_shared: bool,
 }
 
 impl Record {
@@ -419,6 +421,12 @@ impl Table<'_> {
         Some(gid)
     }
 
+    /// The keys of a session's rows with which another one has committed since it has them.
+    pub fn shared_keys(&self, slot: u32) -> impl Iterator<Item = Key> {
+        let rows = self.listed(self.lists[slot as usize].rows);
+        rows.filter(|r| r.is_shared).map(|r| r.lock().key)
+    }
+
     /// Notes that a session has committed a key, if another one has its lock.
     pub fn note_committed(&mut self, slot: u32, key: Key, gid: Gid) {
         if self.holders(key).any(|(holder, _)| holder != slot) {
@@ -624,6 +632,7 @@ impl Table<'_> {
             is_prefetched,
             is_unreported: false,
             is_enclosed: false,
+            is_shared: false,
         };
         record.older = std::mem::replace(self.list(&record), at);
         self.records[record.older as usize].newer = at;
@@ -697,6 +706,11 @@ impl Table<'_> {
             let lock = self.unlink(at).lock();
             self.free(at);
             self.note_gid(lock, gid);
+            let is_sharer = |(_, r): &(u32, &Record)| r.slot != slot && r.mode.conflicts(lock.mode);
+            let sharers = self.chain(lock.key).filter(is_sharer).map(|(at, _)| at);
+            for at in Vec::from_iter(sharers) {
+                self.records[at as usize].is_shared = true;
+            }
             is_awaited |= lock.mode == Mode::Whole || self.bucket(lock.key).contested != 0;
         }
         is_awaited

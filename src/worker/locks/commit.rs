@@ -17,14 +17,47 @@ use pgr_core::locks::directory::Claim;
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode, Space};
 use pgr_core::locks::request::WaitPolicy;
 use pgr_core::shmem::conflicts::Kind;
+use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_UNIQUE, KEY_WRITES_ONLY};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 /// What a changeset says about its locks.
+#[derive(Default)]
 pub struct LastLocks {
     /// `None` while the group is being formed.
     pub claim: Option<Claim>,
     /// The row locks that travel with it.
     pub enclosed: Vec<Lock>,
+    /// The keys that other sessions of this member have had too.
+    pub shared: Shared,
+}
+
+/// Keys with which other sessions of this member have committed, up to a GID.
+#[derive(Default)]
+pub struct Shared {
+    keys: BTreeSet<(u32, u64)>,
+    up_to: Gid,
+}
+
+impl Shared {
+    /// Whether there are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// How a key is to be certified. Whoever has committed since its lock GID has had another row,
+    /// because PostgreSQL has not let the two wait for each other.
+    #[must_use]
+    pub fn certified(&self, mut key: Key) -> Key {
+        if key.flags & !(KEY_LOCK_ONLY | KEY_UNIQUE) == 0
+            && key.lock_gid < self.up_to
+            && self.keys.contains(&(key.relation, key.hash))
+        {
+            key.flags = key.flags & KEY_LOCK_ONLY | KEY_WRITES_ONLY;
+        }
+        key
+    }
 }
 
 /// Takes the last locks before the multicast of a changeset with `keys` of these `relations`.
@@ -40,7 +73,7 @@ pub fn before_multicast(
         let claim = shmem::lock_state().has_group().then(Claim::default);
         return Ok(LastLocks {
             claim,
-            enclosed: Vec::new(),
+            ..LastLocks::default()
         });
     }
     let mut put_off = with(|s| std::mem::take(&mut s.transaction.claims));
@@ -62,7 +95,7 @@ pub fn before_multicast(
         true => prepared::pass_twins(&keys, waits),
         false => Ok(true),
     };
-    loop {
+    let shared = loop {
         // Others wait for this session once it has its turns. So it should not have to wait itself
         // then, and nobody may wait for it from within the gate.
         while let Some(gid) = in_way()? {
@@ -70,27 +103,31 @@ pub fn before_multicast(
         }
         pass_twins(true)?;
         turns::await_others()?;
-        let shared_at = await_sharers()?;
+        let shared = await_sharers()?;
         // An optimistic session may fail, so it waits for nobody else's commit to be applied.
         if has_twins || !has_put_off {
-            ask::await_grant(shared_at)?;
+            ask::await_grant(shared.up_to)?;
         }
         latch::fail_point(c"replication-commit-gate")?;
         pass_gate(is_alone)?;
         if in_way()?.is_none() && pass_twins(false)? {
-            break;
+            break shared;
         }
         // One was prepared meanwhile. No other commit must queue behind the wait for it.
         leave_gate(is_alone)?;
         turns::make_way()?;
         group_locks::with_table(|table| table.suspend_commit(me()));
         wait::notify(Topic::Transactions);
-    }
+    };
     // The worker of a replaced transaction has let go of locks that its helper doesn't take.
     let replaced = || shmem::order().replaced_gid.load(Ordering::SeqCst);
     let has_waited = |since: Gid| !has_put_off && replaced() <= since.0;
     let claim = Some(LOCKER.claim(fresh::is_awaited(), has_waited)?);
-    Ok(LastLocks { claim, enclosed })
+    Ok(LastLocks {
+        claim,
+        enclosed,
+        shared,
+    })
 }
 
 /// Takes the locks that a changeset has enclosed in vain. Returns what it says the second time.
@@ -102,7 +139,7 @@ pub fn after_left_open(enclosed: &[Lock]) -> Result<LastLocks> {
     LOCKER.end_loans();
     Ok(LastLocks {
         claim: Some(LOCKER.claim(fresh::is_awaited(), |_| false)?),
-        enclosed: Vec::new(),
+        ..LastLocks::default()
     })
 }
 
@@ -148,18 +185,25 @@ fn leave_gate(is_alone: bool) -> Result<()> {
 
 /// Waits for the commits of this member that have a key of this transaction for another row: an
 /// equal one, or one whose values have the same hash. Certification would take the two rows for
-/// one, unless the snapshot GID covers the first commit. Returns a GID that does.
-fn await_sharers() -> Result<Gid> {
-    let begin = || group_locks::with_table(|table| table.begin_commit(me()));
+/// one, unless the snapshot GID covers the first commit.
+fn await_sharers() -> Result<Shared> {
+    let begin = || {
+        group_locks::with_table(|table| {
+            let up_to = table.begin_commit(me())?;
+            let keys = table.shared_keys(me()).map(|key| (key.space.0, key.id));
+            let keys = keys.collect();
+            Some(Shared { keys, up_to })
+        })
+    };
     // Nearly always there is none, and a watcher of these topics is woken often.
-    if let Some(gid) = begin() {
-        return Ok(gid);
+    if let Some(shared) = begin() {
+        return Ok(shared);
     }
     let look = || LOCKER.check().map(|()| begin());
     // The coordinator notes a verdict, and a session that has failed ends its transaction.
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
         .woken_by(Topic::Room)
         .woken_by(Topic::Transactions);
-    let gid = wait.while_member(RequiredState::Granting).find(look)?;
-    gid.ok_or_else(unavailable)
+    let shared = wait.while_member(RequiredState::Granting).find(look)?;
+    shared.ok_or_else(unavailable)
 }

@@ -130,8 +130,11 @@ pub fn deferrable_keys() -> Vec<Key> {
 
 /// Called when the transaction has committed with this GID, before the member shows that.
 pub fn committed(gid: Gid) {
-    for key in with(|s| std::mem::take(&mut s.transaction.deferrable.certified)) {
-        group_locks::with_table(|table| table.note_committed(session::me(), key, gid));
+    let keys = with(|s| std::mem::take(&mut s.transaction.deferrable.certified));
+    if !keys.is_empty() {
+        group_locks::with_table(|table| {
+            (keys.iter()).for_each(|key| table.note_committed(session::me(), *key, gid));
+        });
     }
 }
 
