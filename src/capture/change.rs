@@ -3,7 +3,7 @@
 use super::catalog::{self, Change};
 use super::evaluate::{Evaluated, Evaluator};
 use super::relation::{self, Aside, Kind, Relation, Unique};
-use super::row_keys::{KeyOf, evaluate, lock_keys, unique_key, unique_values};
+use super::row_keys::{KeyOf, evaluate, lock_keys, unique_keys, unique_values};
 use super::scratch::{Scratch, whole, with_scratch};
 use super::transaction::{self, KeyUse};
 use super::{
@@ -150,7 +150,7 @@ pub fn before_speculation(rel: Handle, tuple: Tuple) -> Result<()> {
         return Ok(());
     };
     for unique in relation.uniques.iter().filter(|unique| unique.deferrable) {
-        if let Some(value) = row_locks::of_value(rel, &relation, unique.index, tuple)? {
+        for value in row_locks::of_value(rel, &relation, unique.index, tuple)? {
             row_locks::deferrable_key(rel, &relation, value, Mode::Insert)?;
         }
     }
@@ -210,11 +210,11 @@ fn insert_row(
     let original = row.external.then(original).transpose()?;
     evaluator.map_or(Ok(()), Evaluator::reset)?;
     let computed = evaluate(evaluator, original.unwrap_or(tuple), false, |_| true)?;
-    if let Some(key) = relation.row_key(&s.new, row.data)? {
+    for key in relation.row_keys(&s.new, row.data)? {
         row_locks::key(rel, relation, key, WRITE, Mode::Insert)?;
     }
     for unique in &relation.uniques {
-        if let Some(key) = unique_key(relation, unique, computed.as_ref(), (&s.new, row.data))? {
+        for key in unique_keys(relation, unique, computed.as_ref(), (&s.new, row.data))? {
             if catalog_locks::is_named_by_oid(relation.oid, (&s.new, row.data)) {
                 transaction::key(relation.oid, key, row_locks::UNIQUE)?;
             } else {
@@ -346,7 +346,7 @@ fn update_row(
         LockMode::Update
     };
     let row_use = KeyUse { mode, flags: 0 };
-    if let Some(key) = relation.changed_key(&s.old, old_row.data)? {
+    for key in relation.changed_keys(&s.old, old_row.data)? {
         let lock = if mode == LockMode::Update {
             Mode::Write
         } else {
@@ -354,8 +354,10 @@ fn update_row(
         };
         row_locks::own_key(rel, relation, key, row_use, lock)?;
     }
-    if identity_changed && let Some(key) = relation.row_key(&s.new, new_row.data)? {
-        row_locks::key(rel, relation, key, row_use, Mode::Insert)?;
+    if identity_changed {
+        for key in relation.row_keys(&s.new, new_row.data)? {
+            row_locks::key(rel, relation, key, row_use, Mode::Insert)?;
+        }
     }
     // Add keys for every unique index entry that was removed or added.
     let uniques = || (relation.uniques.iter()).filter(|u| relation.is_affected(u, &s.changed));
@@ -367,9 +369,9 @@ fn update_row(
     // update, it inserts all of them.
     let is = evaluate(evaluator, original.unwrap_or(new), false, |_| true)?;
     for unique in uniques() {
-        let before = unique_key(relation, unique, was.as_ref(), (&s.old, old_row.data))?;
-        let after = unique_key(relation, unique, is.as_ref(), (&s.new, new_row.data))?;
-        // Unequal values can share a key, as the numerics 5 and -5 do.
+        let before = unique_keys(relation, unique, was.as_ref(), (&s.old, old_row.data))?;
+        let after = unique_keys(relation, unique, is.as_ref(), (&s.new, new_row.data))?;
+        // Unequal values can share a key, as arrays with other bounds do.
         let has_same_expressions = match (&was, &is, unique.source.definition()) {
             (Some(was), Some(is), Some(digest)) => was.agrees_with(is, digest),
             _ => true,
@@ -378,11 +380,11 @@ fn update_row(
         if before == after && has_same_columns && has_same_expressions {
             continue;
         }
-        if let Some(key) = before {
+        for key in before {
             let row = (&s.old[..], old_row.data);
             row_locks::value_key(rel, relation, unique, row, key, Mode::Write)?;
         }
-        if let Some(key) = after {
+        for key in after {
             let row = (&s.new[..], new_row.data);
             row_locks::value_key(rel, relation, unique, row, key, Mode::Insert)?;
         }
@@ -453,11 +455,11 @@ pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
         let was = evaluate(evaluator.as_ref(), old, true, |digest| {
             (relation.uniques.iter()).any(|u| u.source.definition() == Some(digest))
         })?;
-        if let Some(key) = relation.changed_key(&s.old, row.data)? {
+        for key in relation.changed_keys(&s.old, row.data)? {
             row_locks::own_key(rel, &relation, key, WRITE, Mode::Write)?;
         }
         for unique in &relation.uniques {
-            if let Some(key) = unique_key(&relation, unique, was.as_ref(), (&s.old, row.data))? {
+            for key in unique_keys(&relation, unique, was.as_ref(), (&s.old, row.data))? {
                 row_locks::value_key(rel, &relation, unique, (&s.old, row.data), key, Mode::Write)?;
             }
         }

@@ -16,7 +16,7 @@ use crate::pg::search;
 use crate::pg::{heap, shmem, sys, tuple};
 use pgr_core::bounds;
 use pgr_core::row::layout::Span;
-use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
+use pgr_core::writeset::hash::{Hashing, KeyHash, What};
 use pgr_core::writeset::narrowing::Order;
 use pgr_core::writeset::range::{Bucket, ENTRY};
 use pgr_core::writeset::read_set::Detail;
@@ -224,7 +224,7 @@ impl<'a> Namer<'a> {
             _ => {}
         }
         self.column += 1;
-        let hash = heap::hash(function, collation, value, VALUE_SEED)?;
+        let hash = heap::hash(function, collation, value, Hashing::Stock)?;
         (self.prefix, self.bucket) = (self.prefix.add(hash), self.bucket.add(hash));
         if self.column <= self.sorted.prefix {
             self.key(self.prefix.finish())?;

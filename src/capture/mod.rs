@@ -7,6 +7,7 @@ pub mod ending;
 pub mod entries;
 pub mod evaluate;
 pub mod frozen;
+mod hashing;
 pub mod invalidation;
 pub mod large_object;
 pub mod locality;

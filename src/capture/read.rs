@@ -84,16 +84,16 @@ pub fn row(rel: Handle, row: Tuple, scan: Option<IndexScan>) -> Result<()> {
     if !is_read_by_keys(&relation)? {
         return Ok(());
     }
-    let key = with_scratch(|s| {
+    let keys = with_scratch(|s| {
         let (_, row) = whole(rel, &relation, row, &mut s.old)?;
         if let Some(mut open) = scan.and_then(take_scan) {
             let reached = open.reach((&s.old, row.data));
             put_scan(open);
             reached?;
         }
-        relation.row_key(&s.old, row.data)
+        relation.row_keys(&s.old, row.data)
     })?;
-    add(&relation, key.as_slice(), LockMode::Share);
+    add(&relation, &keys, LockMode::Share);
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! Facts about a relation that capture needs. They are kept until its definition changes.
 
 use super::evaluate::Definitions;
+use super::hashing::{self, Keys};
 use super::unlogged;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context};
@@ -13,7 +14,7 @@ use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::row::image::{self, Values};
 use pgr_core::row::layout::{Attr, Attrs, Span};
 use pgr_core::session::savepoints::KeyStamp;
-use pgr_core::writeset::hash::{Digest, KeyHash, NULL_VALUE, VALUE_SEED, What};
+use pgr_core::writeset::hash::{Digest, KeyHash, What};
 use pgr_core::writeset::narrowing::Order;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,33 +217,16 @@ impl EntrySource {
 }
 
 impl Columns {
-    /// Key of these columns' values. `None` if one is null and nulls are distinct.
-    pub fn key(
+    /// Keys of these columns' values. None if one is null and nulls are distinct.
+    pub fn keys(
         &self,
-        hash: KeyHash,
+        start: KeyHash,
         attrs: &[Attr],
-        spans: &[Span],
-        data: &[u8],
+        (spans, data): (&[Span], &[u8]),
         nulls_not_distinct: bool,
-    ) -> Result<Option<u64>> {
-        let mut hash = hash;
-        for column in &self.0 {
-            let i = usize::from(column.attribute);
-            hash = match spans[i].of(data) {
-                Some(bytes) => {
-                    let datum = tuple::datum(attrs[i], bytes);
-                    hash.add(heap::hash(
-                        column.hash,
-                        column.collation,
-                        datum,
-                        VALUE_SEED,
-                    )?)
-                }
-                None if nulls_not_distinct => hash.add(NULL_VALUE),
-                None => return Ok(None),
-            };
-        }
-        Ok(Some(hash.finish()))
+    ) -> Result<Keys> {
+        let entry = || self.values(attrs, spans, data).zip(self.hashes());
+        hashing::keys(|hashing| hashing::key(start, entry(), nulls_not_distinct, hashing))
     }
 
     /// Hash function and collation of each column.
@@ -300,30 +284,25 @@ impl Relation {
         unique.columns.iter().any(is_changed) || unique.source.definition().is_some_and(is_computed)
     }
 
-    /// Key of a row that is changed or locked. If rows have no identity, equal rows share a key.
-    /// `None` if the identity has no hash function.
-    pub fn changed_key(&self, spans: &[Span], data: &[u8]) -> Result<Option<u64>> {
+    /// Keys of a row that is changed or locked. If rows have no identity, equal rows share a key.
+    /// None if the identity has no hash function.
+    pub fn changed_keys(&self, spans: &[Span], data: &[u8]) -> Result<Keys> {
         if !self.is_keyless() {
-            return self.row_key(spans, data);
+            return self.row_keys(spans, data);
         }
         let row = Values { spans, data };
         let image = image::digest(Digest::new(), &self.attrs, row, usize::MAX, heap::flat)?;
         let key = KeyHash::new(self.oid, What::Image).add(image);
-        Ok(Some(key.finish()))
+        Ok(Keys::from_iter([key.finish()]))
     }
 
-    /// Key of a row's identity. `None` if the relation has none, or none with a hash function.
-    pub fn row_key(&self, spans: &[Span], data: &[u8]) -> Result<Option<u64>> {
+    /// Keys of a row's identity. None if the relation has none, or none with a hash function.
+    pub fn row_keys(&self, spans: &[Span], data: &[u8]) -> Result<Keys> {
+        let start = KeyHash::new(self.oid, What::Row);
         match &self.identity {
             // Identity columns are NOT NULL.
-            Some(columns) => columns.key(
-                KeyHash::new(self.oid, What::Row),
-                &self.attrs,
-                spans,
-                data,
-                true,
-            ),
-            None => self.check_identity(spans, data).map(|()| None),
+            Some(columns) => columns.keys(start, &self.attrs, (spans, data), true),
+            None => self.check_identity(spans, data).map(|()| Keys::new()),
         }
     }
 

@@ -1,13 +1,13 @@
 //! The keys of a row, which certification checks and the group locks.
 
 use super::evaluate::{Evaluated, Evaluator};
+use super::hashing::{self, Keys};
 use super::relation::{EntrySource, Relation, Unique};
 use crate::pg::guard::{Result, internal};
-use crate::pg::heap;
 use crate::pg::relation::Tuple;
 use pgr_core::changeset::LockMode;
 use pgr_core::row::layout::Span;
-use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
+use pgr_core::writeset::hash::{KeyHash, What};
 use smallvec::SmallVec;
 
 /// Computes the row's entries in indexes with expressions or a predicate. `wanted` selects the
@@ -23,19 +23,17 @@ pub(super) fn evaluate<'r>(
     (evaluator.map(|e| e.row(tuple, goes, wanted))).transpose()
 }
 
-/// Key of a row in a unique index. `None` if the row has no entry there that could conflict.
-pub(super) fn unique_key(
+/// Keys of a row in a unique index. None if the row has no entry there that could conflict.
+pub(super) fn unique_keys(
     relation: &Relation,
     unique: &Unique,
     computed: Option<&Evaluated<'_>>,
-    (spans, data): (&[Span], &[u8]),
-) -> Result<Option<u64>> {
+    row: (&[Span], &[u8]),
+) -> Result<Keys> {
     let hash = KeyHash::new(relation.oid, What::Unique(unique.digest));
     let nulls_count = unique.nulls_not_distinct;
     match &unique.source {
-        EntrySource::Columns(columns) => {
-            columns.key(hash, &relation.attrs, spans, data, nulls_count)
-        }
+        EntrySource::Columns(columns) => columns.keys(hash, &relation.attrs, row, nulls_count),
         EntrySource::Computed {
             info,
             definition,
@@ -43,20 +41,11 @@ pub(super) fn unique_key(
         } => {
             let computed = computed.ok_or_else(|| internal("an entry was not computed"))?;
             let Some(entry) = computed.entry(*definition, *info)? else {
-                return Ok(None);
+                return Ok(Keys::new());
             };
-            let mut hash = hash;
-            for (i, (function, collation)) in columns.iter().enumerate() {
-                hash = match (entry.nulls[i], nulls_count) {
-                    (false, _) => {
-                        let value = entry.values[i];
-                        hash.add(heap::hash(*function, *collation, value, VALUE_SEED)?)
-                    }
-                    (true, true) => hash.add(NULL_VALUE),
-                    (true, false) => return Ok(None),
-                };
-            }
-            Ok(Some(hash.finish()))
+            let value = |i: usize| (!entry.nulls[i]).then(|| entry.values[i]);
+            let entry = || (0..columns.len()).map(value).zip(columns.iter().copied());
+            hashing::keys(|hashing| hashing::key(hash, entry(), nulls_count, hashing))
         }
     }
 }
@@ -70,8 +59,11 @@ pub(super) fn unique_values(
         .uniques
         .iter()
         .filter(|u| u.source.definition().is_none() && !u.deferrable);
-    let keys = plain.filter_map(|unique| unique_key(relation, unique, None, row).transpose());
-    keys.collect()
+    let mut keys = SmallVec::new();
+    for unique in plain {
+        keys.extend(unique_keys(relation, unique, None, row)?);
+    }
+    Ok(keys)
 }
 
 /// What a key of a locked row is made of.
@@ -104,10 +96,11 @@ pub(super) fn lock_keys(
             return Ok(());
         }
     }
-    match relation.changed_key(row.0, row.1)? {
-        Some(hash) => visit(hash, KeyOf::Row),
+    let keys = relation.changed_keys(row.0, row.1)?;
+    if keys.is_empty() {
         // The identity has no hash function. Writers of such a relation exclude each other by its
         // key.
-        None => visit(relation.own_key(), KeyOf::Relation),
+        return visit(relation.own_key(), KeyOf::Relation);
     }
+    keys.iter().try_for_each(|hash| visit(*hash, KeyOf::Row))
 }

@@ -4,12 +4,12 @@
 //! Capture waits for nobody. So it only collects the keys, and the worker appends them when it has
 //! their locks. A new row has no index entries until then, so no helper can meet it.
 
-use super::catalog_locks;
 use super::evaluate::{Evaluated, Evaluator};
 use super::relation::{self, Kind, Relation, Unique};
-use super::row_keys::{evaluate, lock_keys, unique_key, unique_values};
+use super::row_keys::{evaluate, lock_keys, unique_keys, unique_values};
 use super::scratch::{Scratch, whole, with_scratch};
 use super::transaction::{self, KeyUse};
+use super::{catalog_locks, hashing};
 use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::Result;
 use crate::pg::names::Name;
@@ -22,7 +22,7 @@ use pgr_core::locks::key::{Key, Lock, Mode, Space};
 use pgr_core::row::image;
 use pgr_core::row::layout::Span;
 use pgr_core::writeset::database::is_of_server;
-use pgr_core::writeset::hash::{Digest, KeyHash, VALUE_SEED, What};
+use pgr_core::writeset::hash::{Digest, Hashing, KeyHash, What};
 use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_NEW, KEY_RELATION, KEY_UNIQUE};
 use smallvec::SmallVec;
 use std::cell::RefCell;
@@ -49,7 +49,7 @@ pub struct Wanted {
 /// A value of a deferrable unique index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Value {
-    /// The key of its lock. Unequal values can share it, as the numerics 5 and -5 do.
+    /// The key of its lock. Unequal values can share it, as arrays with other bounds do.
     pub key: Key,
     /// The digest of its bytes.
     image: u64,
@@ -150,17 +150,14 @@ pub(super) fn deferrable_key(
     value: Value,
     mode: Mode,
 ) -> Result<()> {
-    let wanted = Wanted {
+    let wanted = is_shared(rel, relation).then(|| Wanted {
         lock: value.lock(mode),
         usage: DEFERRABLE,
         is_turn: false,
         has_twins: false,
         deferrable: Some(value),
-    };
-    if is_shared(rel, relation) && want(wanted) {
-        return Ok(());
-    }
-    transaction::key(relation.oid, value.key.id, DEFERRABLE)
+    });
+    want_or_append(wanted, relation, value.key.id, DEFERRABLE)
 }
 
 /// The value of a row in a deferrable unique index, which has only columns.
@@ -201,7 +198,7 @@ pub(super) fn own_key(
     }
 }
 
-/// Collects a key that needs a `lock`, if keys are collected. Otherwise appends it to the writeset.
+/// Like [`want_or_append`], for a key that may need a `lock`.
 fn add(
     relation: &Relation,
     (hash, usage): (u64, KeyUse),
@@ -215,31 +212,33 @@ fn add(
         has_twins,
         deferrable: None,
     });
-    if wanted.is_some_and(want) {
-        return Ok(());
-    }
-    transaction::key(relation.oid, hash, usage)
+    want_or_append(wanted, relation, hash, usage)
 }
 
 /// Like [`key`], for the turn to write an exclusive relation.
 pub(super) fn turn(rel: Handle, relation: &Relation, usage: KeyUse) -> Result<()> {
-    if is_shared(rel, relation)
-        && want(Wanted {
-            lock: turn_of(relation),
-            usage,
-            is_turn: true,
-            has_twins: false,
-            deferrable: None,
-        })
-    {
-        return Ok(());
-    }
-    transaction::key(relation.oid, relation.own_key(), usage)
+    let wanted = is_shared(rel, relation).then(|| Wanted {
+        lock: turn_of(relation),
+        usage,
+        is_turn: true,
+        has_twins: false,
+        deferrable: None,
+    });
+    want_or_append(wanted, relation, relation.own_key(), usage)
 }
 
-/// Returns false if no keys are collected.
-fn want(wanted: Wanted) -> bool {
-    WANTED.with_borrow_mut(|all| all.as_mut().map(|all| all.push(wanted)).is_some())
+/// Collects a key that is `wanted`, if keys are collected. Otherwise appends it to the writeset.
+fn want_or_append(
+    wanted: Option<Wanted>,
+    relation: &Relation,
+    hash: u64,
+    usage: KeyUse,
+) -> Result<()> {
+    let want = |wanted| WANTED.with_borrow_mut(|all| all.as_mut().map(|all| all.push(wanted)));
+    match wanted.and_then(want) {
+        Some(()) => Ok(()),
+        None => transaction::key(relation.oid, hash, usage),
+    }
 }
 
 fn turn_of(relation: &Relation) -> Lock {
@@ -327,7 +326,7 @@ pub fn of_old_row(
                 Ok(())
             })?,
             _ => relation
-                .changed_key(&s.old, row.data)?
+                .changed_keys(&s.old, row.data)?
                 .into_iter()
                 .for_each(&mut add),
         }
@@ -399,11 +398,10 @@ pub fn of_new_row(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<Lock
         };
         let computed = evaluate(evaluator.as_ref(), tuple, false, is_unique)?;
         let insert = |hash| Lock::new(space(relation), hash, Mode::Insert);
-        locks.extend(relation.row_key(&s.new, row.data)?.map(insert));
+        locks.extend(relation.row_keys(&s.new, row.data)?.into_iter().map(insert));
         for unique in relation.uniques.iter().filter(|unique| !unique.deferrable) {
-            locks.extend(
-                unique_key(relation, unique, computed.as_ref(), (&s.new, row.data))?.map(insert),
-            );
+            let keys = unique_keys(relation, unique, computed.as_ref(), (&s.new, row.data))?;
+            locks.extend(keys.into_iter().map(insert));
         }
         computed.map_or(Ok(()), Evaluated::free)
     })?;
@@ -411,22 +409,22 @@ pub fn of_new_row(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<Lock
     Ok(locks)
 }
 
-/// The value that a row has in a deferrable unique index.
+/// The value that a row has in a deferrable unique index, once for each of its keys.
 pub fn of_value(
     rel: Handle,
     relation: &Relation,
     index: u32,
     tuple: Tuple,
-) -> Result<Option<Value>> {
+) -> Result<SmallVec<Value, 2>> {
     let Some(unique) = relation.uniques.iter().find(|unique| unique.index == index) else {
-        return Ok(None);
+        return Ok(SmallVec::new());
     };
     with_scratch(|s| {
         let (_, row) = whole(rel, relation, tuple, &mut s.new)?;
         let row = (&s.new[..], row.data);
-        let hash = unique_key(relation, unique, None, row)?;
-        hash.map(|hash| value(relation, unique, row, hash))
-            .transpose()
+        let keys = unique_keys(relation, unique, None, row)?.into_iter();
+        keys.map(|hash| value(relation, unique, row, hash))
+            .collect()
     })
 }
 
@@ -437,7 +435,7 @@ fn plain_keys(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<SmallVec
         let mut keys = unique_values(relation, (&s.new, row.data))?;
         // A trigger or a sequence is still to fill such a column.
         if !(relation.identity_columns.iter()).any(|c| s.new[usize::from(*c)].is_null()) {
-            keys.extend(relation.row_key(&s.new, row.data)?);
+            keys.extend(relation.row_keys(&s.new, row.data)?);
         }
         Ok(keys)
     })
@@ -483,14 +481,9 @@ pub fn of_name(catalog: Handle, index: u32, name: &Name, schema: u32) -> Result<
     let Some(unique) = relation.uniques.iter().find(|unique| unique.index == index) else {
         return Ok(None);
     };
-    let mut hash = KeyHash::new(relation.oid, What::Unique(unique.digest));
-    let values = [name.datum(), schema as sys::Datum];
-    for ((function, collation), value) in unique.source.hashes().into_iter().zip(values) {
-        hash = hash.add(heap::hash(function, collation, value, VALUE_SEED)?);
-    }
-    Ok(Some(Lock::new(
-        space(&relation),
-        hash.finish(),
-        Mode::Insert,
-    )))
+    let start = KeyHash::new(relation.oid, What::Unique(unique.digest));
+    let values = [name.datum(), schema as sys::Datum].map(Some);
+    let entry = values.into_iter().zip(unique.source.hashes());
+    let key = hashing::key(start, entry, false, Hashing::Exact)?;
+    Ok(key.map(|key| Lock::new(space(&relation), key, Mode::Insert)))
 }

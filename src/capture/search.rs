@@ -1,5 +1,6 @@
 //! Turns a search in an index into the keys of everything that it could find.
 
+use super::hashing;
 use super::relation::{EntrySource, Relation};
 use crate::pg::guard::Result;
 use crate::pg::heap;
@@ -9,7 +10,7 @@ use crate::pg::sys;
 use pgr_core::bounds;
 use pgr_core::changeset::LockMode;
 use pgr_core::row::layout::Span;
-use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
+use pgr_core::writeset::hash::{Hashing, KeyHash, What};
 use pgr_core::writeset::narrowing::{BytesType, Order};
 use pgr_core::writeset::range::{Bucket, Image};
 use pgr_core::writeset::read_set::Detail;
@@ -78,7 +79,12 @@ impl Window {
             sorted.source.hashes(),
             bounds::READ_POINTS_MAX.get() / COVER_MIN,
         );
-        let starts = combined(start, &hashes[..column], &search.columns, most)?;
+        let starts = combined(
+            (start, Hashing::Stock),
+            &hashes[..column],
+            &search.columns,
+            most,
+        )?;
         Ok(starts.map(|starts| Window {
             column,
             is_bounded,
@@ -225,14 +231,15 @@ fn by_values(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> Re
         });
     }
     if let Some(entries) = entries(relation, index).filter(|e| e.hashes.len() <= listed.len()) {
-        let start = KeyHash::new(relation.oid, entries.what);
-        if let Some(keys) = combined(
-            start,
-            &entries.hashes,
-            &listed,
+        let (start, most) = (
+            KeyHash::new(relation.oid, entries.what),
             bounds::READ_POINTS_MAX.get(),
-        )? {
-            return Ok(Listed::All(Sought::Points(finished(keys), entries.mode)));
+        );
+        let keys = |hashing: &Hashing| combined((start, *hashing), &entries.hashes, &listed, most);
+        let all: Result<Option<Vec<_>>> = hashing::current().iter().map(keys).collect();
+        if let Some(all) = all? {
+            let keys = finished(all.concat());
+            return Ok(Listed::All(Sought::Points(keys, entries.mode)));
         }
     }
     if relation.exclusive {
@@ -249,7 +256,7 @@ fn by_values(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> Re
     let start = KeyHash::new(relation.oid, What::Prefix(sorted.digest));
     for n in (1..=sorted.prefix.min(listed.len())).rev() {
         if let Some(keys) = combined(
-            start,
+            (start, Hashing::Stock),
             &hashes[..n],
             &listed[..n],
             bounds::READ_POINTS_MAX.get(),
@@ -266,7 +273,7 @@ fn by_values(relation: &Relation, index: u32, search: &ScanConditions<'_>) -> Re
 
 /// Keys of all combinations of the columns' values. `None` if they are more than `most`.
 fn combined(
-    start: KeyHash,
+    (start, hashing): (KeyHash, Hashing),
     hashes: &[(HashProc, u32)],
     columns: &[Searched<'_>],
     most: usize,
@@ -279,7 +286,7 @@ fn combined(
         let mut longer = Vec::with_capacity(keys.len() * column.values.len());
         for value in &*column.values {
             let hash = column.hash.unwrap_or(*hash);
-            let value = heap::hash(hash, *collation, *value, VALUE_SEED)?;
+            let value = heap::hash(hash, *collation, *value, hashing)?;
             longer.extend(keys.iter().map(|key| key.add(value)));
         }
         keys = longer;
@@ -331,15 +338,7 @@ pub fn entry(
     let Some(entries) = entries(relation, index) else {
         return Ok(None);
     };
-    let mut key = KeyHash::new(relation.oid, entries.what);
-    for ((hash, collation), (value, null)) in
-        entries.hashes.into_iter().zip(values.iter().zip(nulls))
-    {
-        key = key.add(if *null {
-            NULL_VALUE
-        } else {
-            heap::hash(hash, collation, *value, VALUE_SEED)?
-        });
-    }
-    Ok(Some(key.finish()))
+    let start = KeyHash::new(relation.oid, entries.what);
+    let values = (values.iter().zip(nulls)).map(|(value, null)| (!null).then_some(*value));
+    hashing::key(start, values.zip(entries.hashes), true, Hashing::Exact)
 }

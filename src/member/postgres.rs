@@ -20,7 +20,6 @@ use pgr_core::shmem::exports::Export;
 use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::stamps::Stamps;
 use pgr_core::shmem::{ProcSlot, Shared, SlotNo, clock};
-use pgr_core::writeset::hash::VALUE_SEED;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -83,7 +82,7 @@ impl Server for Postgres {
     }
 
     fn hash_integer(&self, value: i64) -> u64 {
-        heap::hash_integer(value, VALUE_SEED)
+        heap::hash_integer(value)
     }
 
     fn slots(&self) -> u32 {

@@ -4,6 +4,7 @@ use super::guard::{self, Result, internal};
 use super::relation::{Handle, HashProc, Tuple};
 use super::{sys, tuple};
 use pgr_core::changeset::entry::TruncateOptions;
+use pgr_core::writeset::hash::{Hashing, VALUE_SEED};
 use smallvec::SmallVec;
 use std::ffi::{CStr, c_int};
 
@@ -83,20 +84,39 @@ impl Drop for Context {
 /* ---------------- values ---------------- */
 
 /// Hash of a value, by the extended hash function of its type.
-pub fn hash(function: HashProc, collation: u32, value: sys::Datum, seed: u64) -> Result<u64> {
+pub fn hash(
+    function: HashProc,
+    collation: u32,
+    value: sys::Datum,
+    hashing: Hashing,
+) -> Result<u64> {
     let mut out = 0;
     // SAFETY: the function lives in the type cache; `value` is of its type.
-    guard::call0(|e| unsafe {
-        sys::pgr_shim_hash(function.0, collation, value, seed, &raw mut out, e)
-    })?;
+    let call = |e| unsafe {
+        sys::pgr_shim_hash(function.0, collation, value, VALUE_SEED, &raw mut out, e)
+    };
+    with_hashing(hashing, || guard::call0(call))?;
     Ok(out)
 }
 
-/// Hashes an integer of any size with this seed.
+/// The exact hash of an integer of any size.
 #[must_use]
-pub fn hash_integer(value: i64, seed: u64) -> u64 {
+pub fn hash_integer(value: i64) -> u64 {
     // SAFETY: plain integers; the function raises no error.
-    unsafe { sys::pgr_shim_hash_integer(value, seed) }
+    let call = || unsafe { sys::pgr_shim_hash_integer(value, VALUE_SEED) };
+    with_hashing(Hashing::Exact, call)
+}
+
+fn with_hashing<T>(hashing: Hashing, hash: impl FnOnce() -> T) -> T {
+    // SAFETY: a variable of this process, which has one thread.
+    let set = |seed| unsafe { (&raw mut sys::pgr_key_seed).replace(seed) };
+    let outer = set(match hashing {
+        Hashing::Exact => VALUE_SEED,
+        Hashing::Stock => 0,
+    });
+    let result = hash();
+    set(outer);
+    result
 }
 
 /// Fetches a value that is stored out of line. Returns its bytes, still compressed if they were, in

@@ -73,6 +73,7 @@
 #include "replication/postgres_r.h"
 #include "replication/postgres_r_ahead.h"
 #include "replication/postgres_r_answers.h"
+#include "replication/postgres_r_hash.h"
 #include "replication/postgres_r_columns.h"
 #include "replication/postgres_r_configuration.h"
 #include "replication/postgres_r_failover.h"

@@ -26,8 +26,12 @@ const TABLES: &str = "
 
 fn lost(error: &Error) -> String {
     assert!(is_serialization_failure(error), "{error:?}");
-    let detail = error.as_db_error().and_then(|e| e.detail());
-    let detail = detail.unwrap_or_default().to_owned();
+    let error = error.as_db_error().expect("an error of the server");
+    assert!(
+        error.message().starts_with("could not serialize access"),
+        "{error:?}"
+    );
+    let detail = error.detail().unwrap_or_default().to_owned();
     assert!(
         detail.contains("member 2") && detail.contains("table \""),
         "{detail}"

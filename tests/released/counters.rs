@@ -13,9 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use support::{TIMEOUT, TestGroup};
 
-/// All clients use rows 1 to 3, and each has one of its own.
+/// All clients use rows 1 to 3, and each has one of its own. The releases hash `wide` differently.
 const SCHEMA: &str = "
-    CREATE TABLE counters (id int4 PRIMARY KEY, counts int4[] DEFAULT '{0,0,0}', mark text);
+    CREATE TABLE counters (id int4 UNIQUE, counts int4[] DEFAULT '{0,0,0}', mark text,
+        wide int8 PRIMARY KEY GENERATED ALWAYS AS (id::int8 << 40) STORED);
     INSERT INTO counters SELECT unnest('{1,2,3,11,12,13}'::int4[]);
     CREATE FUNCTION add_one(ids int4[], member int4, new_mark text) RETURNS SETOF counters
     LANGUAGE plpgsql AS $$

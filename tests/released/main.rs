@@ -3,6 +3,7 @@
 mod column_versions;
 mod composites;
 mod counters;
+mod key_upgrade;
 mod modes;
 mod planned_upgrade;
 mod relabelled;

@@ -275,6 +275,12 @@ impl Pins {
         self.holders.is_empty()
     }
 
+    /// The lowest GID at which keys were pinned that still are.
+    #[must_use]
+    pub fn oldest(&self) -> Option<Gid> {
+        self.holders.keys().next().copied()
+    }
+
     /// Whether this changeset has pinned its keys before, so that they pass.
     #[must_use]
     pub fn is_held(&self, header: &Header, step: Option<&PinStep>) -> bool {

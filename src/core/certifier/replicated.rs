@@ -18,6 +18,7 @@ use crate::gcs::{Delivery, View};
 use crate::ids::{Gid, Incarnation, MemberId, MessageId};
 use crate::locks::directory::{Directory, Order};
 use crate::past::mode::Mode;
+use crate::past::stock_keys::StockKeys;
 use crate::past::{self, verdicts};
 use crate::release;
 use std::collections::BTreeMap;
@@ -41,7 +42,7 @@ const WITH_QUESTIONS: u32 = 0x1000;
 const WITH_RESHAPES: u32 = 0x2000;
 /// Added once columns get versions. The last one follows these changes.
 const WITH_COLUMN_VERSIONS: u32 = 0x4000;
-/// Added once the order names a level, which follows the last version.
+/// Added once the order names a level, which follows the last version, with [`StockKeys`].
 const WITH_LEVEL: u32 = 0x8000;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
@@ -69,6 +70,7 @@ pub struct Replicated {
     level: Option<u8>,
     /// It is [`Mode::CURRENT`] if there is a level.
     pub(super) mode: Mode,
+    stock_keys: StockKeys,
     /// Fencing tokens, leases and homes.
     pub directory: Directory,
     /// The keys of prepared transactions.
@@ -135,6 +137,7 @@ impl Replicated {
             bounds: parameters.open,
             level: None,
             mode: Mode::default(),
+            stock_keys: StockKeys::default(),
             directory: Directory::default(),
             pins: Pins::default(),
             questions: Questions::default(),
@@ -164,6 +167,20 @@ impl Replicated {
         self.mode.leave_behind(&mut self.directory, last_gid);
         self.certifier.reservations = Default::default();
         self.adopt_rules();
+        self.follow_keys();
+    }
+
+    fn follow_keys(&mut self) {
+        if self.level.is_some() {
+            self.stock_keys.follow(self.last_gid(), self.pins.oldest());
+        }
+    }
+
+    /// The GID after which all commits have exact keys, if that is known. A later changeset need
+    /// have no key in common with an earlier one of the same row, so it depends on all of these.
+    #[must_use]
+    pub fn exact_after(&self) -> Option<Gid> {
+        self.stock_keys.end()
     }
 
     /// Handles a delivered message of an earlier release.
@@ -406,6 +423,7 @@ impl Replicated {
         digest_gids: u64,
     ) -> Result<Verdict, Refusal> {
         let verdict = self.pins.certify(&mut self.certifier, changeset, keys)?;
+        self.follow_keys();
         if let Verdict::Pass { gid, .. } = verdict
             && gid.0.is_multiple_of(digest_gids)
         {
@@ -510,7 +528,9 @@ impl Replicated {
         if let Some(Counter(last)) = self.column_versions {
             last.put(&mut out);
         }
-        out.extend(self.level);
+        if let Some(level) = self.level {
+            (level, self.stock_keys).put(&mut out);
+        }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
         }
@@ -583,10 +603,11 @@ impl Replicated {
             Some(_) => Some(Counter(u64::get(from).ok_or_else(damaged)?)),
             None => None,
         };
-        let level = match version.filter(|version| version & WITH_LEVEL != 0) {
-            Some(_) => Some(u8::get(from).ok_or_else(damaged)?),
+        let (level, stock_keys) = match version.filter(|version| version & WITH_LEVEL != 0) {
+            Some(_) => Some(<(u8, StockKeys)>::get(from).ok_or_else(damaged)?),
             None => None,
-        };
+        }
+        .unzip();
         let parts = WITH_LEVEL
             | WITH_PINS
             | WITH_TIME
@@ -618,6 +639,7 @@ impl Replicated {
         Ok(Replicated {
             referred: open.kept(replicated.since_checkpoint),
             level,
+            stock_keys: stock_keys.unwrap_or_default(),
             open,
             pins,
             questions,
@@ -682,6 +704,7 @@ impl Replicated {
                     bounds: parameters.open,
                     level: None,
                     mode,
+                    stock_keys: StockKeys::default(),
                     directory,
                     pins: Pins::default(),
                     questions: Questions::default(),

@@ -354,7 +354,8 @@ impl Coordinator {
             }
             Gid(gid.0 - 1)
         } else {
-            depends_on.max(self.schema_gid)
+            let stock_keys = self.exact_after().filter(|end| *end < gid);
+            depends_on.max(self.schema_gid.max(stock_keys.unwrap_or_default()))
         };
         if header.flags & FLAG_AWAITED != 0 && origin != self.config.me {
             self.waiting.report_when_committed(gid);

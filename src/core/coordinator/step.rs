@@ -158,6 +158,12 @@ impl Coordinator {
         self.progress.committed
     }
 
+    /// See [`Replicated::exact_after`].
+    #[must_use]
+    pub fn exact_after(&self) -> Option<Gid> {
+        self.replicated.exact_after()
+    }
+
     /// Whether all that commits from here on has the keys that this release gives to index entries.
     /// A transaction that was prepared before an upgrade may lack them.
     #[must_use]

@@ -48,6 +48,8 @@ pub struct SharedLockState {
     pub(super) acknowledged: AtomicU64,
     /// What the server showed when the manager began.
     pub(super) inherited: AtomicU64,
+    /// One more than the GID after which all commits have exact keys; else 0. The replica writes it.
+    exact_after: AtomicU64,
     /// Counts of remote strong locks, by the hashes of their keys.
     remote_locks: [RemoteLockBucket; REMOTE_LOCK_BUCKETS],
 }
@@ -91,12 +93,28 @@ impl Default for SharedLockState {
             must_see: AtomicU64::default(),
             acknowledged: AtomicU64::default(),
             inherited: AtomicU64::default(),
+            exact_after: AtomicU64::default(),
             remote_locks: std::array::from_fn(|_| RemoteLockBucket::default()),
         }
     }
 }
 
 impl SharedLockState {
+    /// Whether all commits after this GID have exact keys.
+    #[must_use]
+    pub fn is_exact_after(&self, gid: Gid) -> bool {
+        (1..=gid.0 + 1).contains(&self.exact_after.load(SeqCst))
+    }
+
+    /// Tells from which GID on [`SharedLockState::is_exact_after`] holds, if from any.
+    pub fn set_exact_after(&self, gid: Option<Gid>) {
+        let word = gid.map_or(0, |gid| gid.0 + 1);
+        // A store would take the cache line from all sessions.
+        if self.exact_after.load(Relaxed) != word {
+            self.exact_after.store(word, SeqCst);
+        }
+    }
+
     /// Whether there is a group to ask for locks. There is none yet while a group is formed, or
     /// before a member has read its log.
     #[must_use]

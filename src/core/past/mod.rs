@@ -4,4 +4,5 @@ pub mod message;
 pub mod mode;
 pub mod reservation;
 pub mod settings;
+pub mod stock_keys;
 pub mod verdicts;

@@ -413,6 +413,7 @@ impl<S: Server> Replica<S> {
             }
         }
         self.lock_outputs = outputs;
+        (self.locks.server().lock_state()).set_exact_after(self.core.exact_after());
         self.serve_readers(out);
         let (server, others) = (self.locks.server(), self.supervisor.peers().map(|m| m.id));
         (self.cancels).drain(

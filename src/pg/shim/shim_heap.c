@@ -32,6 +32,7 @@
 #include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
 #include "replication/postgres_r.h"
+#include "replication/postgres_r_hash.h"
 #include "storage/ipc.h"
 #include "storage/lmgr.h"
 #include "storage/lock.h"
@@ -345,6 +346,8 @@ pgr_shim_on_relcache(RelcacheCallbackFunction callback, ErrorData **edata)
 }
 
 /* ---------------- values ---------------- */
+
+uint64		pgr_key_seed = 0;
 
 int
 pgr_shim_hash(FmgrInfo *proc, Oid collation, Datum value, uint64 seed,

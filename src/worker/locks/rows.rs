@@ -15,6 +15,7 @@ use pgr_core::ids::Gid;
 use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::locks::request::WaitPolicy;
 use pgr_core::writeset::key::KEY_WRITES_ONLY;
+use smallvec::SmallVec;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -200,7 +201,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
     }
     wanted.retain(|wanted| wanted.deferrable.is_none());
     if !wanted.is_empty() {
-        let locks: smallvec::SmallVec<Lock, 4> = wanted.iter().map(|w| w.lock).collect();
+        let locks: SmallVec<Lock, 4> = wanted.iter().map(|w| w.lock).collect();
         if puts_off {
             with(|s| s.transaction.claims.extend(locks));
         } else {
@@ -280,32 +281,35 @@ fn claim_value(lock: Lock) -> Result<bool> {
 }
 
 /// The value of a new row in such an index, if its check waits for other members.
-fn checked_value(rel: Handle, index: u32, tuple: Tuple) -> Result<Option<Value>> {
+fn checked_value(rel: Handle, index: u32, tuple: Tuple) -> Result<SmallVec<Value, 2>> {
     let relation = match with(|s| s.transaction.deferrable.rechecks) {
         true => Some(relation_of(rel)?),
         false => awaited(rel)?,
     };
-    relation.map_or(Ok(None), |r| row_locks::of_value(rel, &r, index, tuple))
+    relation.map_or(Ok(SmallVec::new()), |r| {
+        row_locks::of_value(rel, &r, index, tuple)
+    })
 }
 
 /// Called before the value of a new row in such an index is checked.
 pub fn before_check(rel: Handle, index: u32, tuple: Tuple) -> Result<()> {
-    let Some(value) = checked_value(rel, index, tuple)? else {
-        return Ok(());
-    };
-    if with(|s| s.transaction.deferrable.rechecks) {
-        acquire(&[value.lock(Mode::Insert)], WaitPolicy::Wait {}, true)?;
+    for value in checked_value(rel, index, tuple)? {
+        if with(|s| s.transaction.deferrable.rechecks) {
+            acquire(&[value.lock(Mode::Insert)], WaitPolicy::Wait {}, true)?;
+        }
+        let removal = of_removal(value, Mode::NoKeyUpdate);
+        acquire(&[removal], WaitPolicy::Wait {}, false)?;
     }
-    let removal = of_removal(value, Mode::NoKeyUpdate);
-    acquire(&[removal], WaitPolicy::Wait {}, false).map(drop)
+    Ok(())
 }
 
 /// Called when that check has passed. Returns whether it must look again.
 pub fn after_check(rel: Handle, index: u32, tuple: Tuple) -> Result<bool> {
-    let Some(value) = checked_value(rel, index, tuple)? else {
-        return Ok(false);
-    };
-    note_value(value, Event::Checked(captured::now())).map(|()| true)
+    let values = checked_value(rel, index, tuple)?;
+    for value in &values {
+        note_value(*value, Event::Checked(captured::now()))?;
+    }
+    Ok(!values.is_empty())
 }
 
 fn note_value(value: Value, event: Event) -> Result<()> {

@@ -1,8 +1,9 @@
-//! Unique values that are checked late, and unequal ones that share a hash.
+//! Unique values that are checked late, and unequal ones that share a hash in PostgreSQL.
 
-use super::{Waiting, code, everywhere, fails, number, run, session, three, whole};
+use super::{Waiting, code, everywhere, fails, number, prepare, run, session, three, whole};
 use crate::processes::process_of;
 use nix::sys::signal::{Signal, kill};
+use pgr_core::writeset::hash::VALUE_SEED;
 
 const DEFERRED: &str =
     "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
@@ -163,18 +164,24 @@ fn sessions_that_wait_get_no_serialization_failure_over_a_few_unique_values() {
     let group = whole("unique-load", 3, "deadlock_timeout = 20ms\n", "");
     group.allow_blockers();
     let insert = |value| format!("INSERT INTO d VALUES (random(1, 8), {value})");
-    let (plain, signed) = ("random(1, 8)", "random(-3, 3)");
+    let plain = "random(1, 8)";
     let upsert = insert(plain) + " ON CONFLICT (id) DO UPDATE SET u = excluded.u";
-    let negate = insert(signed) + "; UPDATE d SET u = -u WHERE id = (SELECT random(1, 8))";
+    let shift = insert("array_fill(random(1, 3), '{1}', ARRAY[random(1, 2)])")
+        + "; UPDATE d SET u = array_fill(u[array_lower(u, 1)], '{1}', ARRAY[3 - array_lower(u, 1)])
+        WHERE id = (SELECT random(1, 8))";
     let deferred = "DEFERRABLE INITIALLY DEFERRED";
-    for (timing, change) in [
-        (deferred, insert(plain)),
-        (deferred, insert("round(random(1, 8), random(0, 2))")),
-        (deferred, upsert),
-        (deferred, negate.clone()),
-        ("", negate),
+    for (of_type, timing, change) in [
+        ("int4", deferred, insert(plain)),
+        (
+            "numeric",
+            deferred,
+            insert("round(random(1, 8), random(0, 2))"),
+        ),
+        ("int4", deferred, upsert),
+        ("int4[]", deferred, shift.clone()),
+        ("int4[]", "", shift),
     ] {
-        let table = format!("CREATE TABLE d (id int4 PRIMARY KEY, u numeric UNIQUE {timing})");
+        let table = format!("CREATE TABLE d (id int4 PRIMARY KEY, u {of_type} UNIQUE {timing})");
         group.execute(1, &table);
         let replace = format!(
             "BEGIN; DELETE FROM d WHERE id = (SELECT random(1, 8)); DO $$ BEGIN {change};
@@ -206,15 +213,95 @@ fn sessions_that_wait_get_no_serialization_failure_over_a_few_unique_values() {
     }
 }
 
-/// PostgreSQL's hash of a numeric ignores the sign, and that of an int8 folds its halves.
-const ONE_HASH: [(&str, &str, &str); 2] = [("numeric", "-5", "5"), ("int8", "4294967296", "1")];
+#[test]
+fn writers_of_values_that_only_postgresql_hashes_alike_do_not_meet() {
+    let init = "CREATE TYPE amount AS (n numeric)";
+    let group = whole("exact-keys", 3, "max_prepared_transactions = 1\n", init);
+    for (of_type, one, other, as_one) in [
+        ("numeric", "-5", "5", "-5.00"),
+        ("numeric", "Infinity", "NaN", "inf"),
+        ("int8", "4294967296", "1", "+4294967296"),
+        ("int8", "-1", "4294967295", "-01"),
+        ("pg_lsn", "1/2", "2/1", "01/02"),
+        ("numeric[]", "{-5}", "{5}", "{-5.0}"),
+        ("numrange", "[-9,-5]", "[-9,5]", "[-9.0,-5]"),
+        ("amount", "(-5)", "(5)", "(-5.0)"),
+        ("jsonb", "[-5]", "[5]", "[-5.0]"),
+    ] {
+        let table =
+            format!("CREATE TABLE n (id {of_type} PRIMARY KEY, u {of_type} UNIQUE DEFERRABLE)");
+        group.execute(1, &table);
+        let insert =
+            |id, u| format!("SET lock_timeout = '20s'; INSERT INTO n VALUES ('{id}', '{u}')");
+        let mut first = session(&group, 2, &format!("BEGIN; {}", insert(one, one)));
+        group.execute(3, &insert(other, other));
+        let waiting = Waiting::begin(&group, group.client(3), &insert(as_one, as_one));
+        run(&mut first, "COMMIT");
+        waiting.ends_with("23505");
+        prepare(
+            &mut first,
+            "p",
+            &format!("DELETE FROM n WHERE id = '{one}'::{of_type}"),
+        );
+        group.execute(3, &format!("DELETE FROM n WHERE id = '{other}'::{of_type}"));
+        run(&mut first, "COMMIT PREPARED 'p'");
+        group.execute(1, "DROP TABLE n");
+    }
+    // Hash indexes and partitions rely on PostgreSQL's hashes, whatever the seed.
+    let agree = format!(
+        "(hash_numeric_extended(5, {VALUE_SEED}) = hash_numeric_extended(-5, {VALUE_SEED}))::int4"
+    );
+    assert_eq!(number(&mut group.client(2), &agree), 1);
+    group.assert_identical();
+}
+
+/// The hash of an array ignores its bounds, and that of a jsonb the ends of its containers.
+const ONE_HASH: [(&str, &str, &str); 2] = [
+    ("int4[]", "'[2:2]={5}'", "'{5}'"),
+    ("jsonb", "'[[1], 2]'", "'[[1, 2]]'"),
+];
+
+#[test]
+fn a_session_that_has_locked_another_row_with_its_hash_does_not_fail_a_writer() {
+    support::share_group();
+    let group = three("one-hash-lockers", "CREATE TABLE other ()");
+    for (of_type, one, other) in ONE_HASH {
+        // Without a primary key, a row is locked by its unique values.
+        for key in ["PRIMARY KEY", "UNIQUE"] {
+            let table = format!(
+                "CREATE TABLE n (id {of_type} {key}, v int4); INSERT INTO n VALUES ({one}), ({other})"
+            );
+            group.execute(1, &table);
+            let locks =
+                format!("SELECT FROM n WHERE id = {other} FOR UPDATE; INSERT INTO other SELECT");
+            for (mut locker, change) in [
+                (
+                    group.optimist(2),
+                    format!("UPDATE n SET v = 1 WHERE id = {one}"),
+                ),
+                (
+                    group.client(2),
+                    format!("SELECT FROM n WHERE id = {one} FOR KEY SHARE"),
+                ),
+                (group.optimist(2), format!("DELETE FROM n WHERE id = {one}")),
+            ] {
+                let begin = format!("BEGIN; {change}; INSERT INTO other SELECT");
+                let mut writer = session(&group, 2, &begin);
+                run(&mut locker, &locks);
+                run(&mut writer, "COMMIT");
+            }
+            group.execute(1, "DROP TABLE n");
+        }
+    }
+    group.assert_identical();
+}
 
 #[test]
 fn an_update_to_a_value_with_the_same_hash_keeps_out_its_duplicate() {
     support::share_group();
     let group = three("one-hash-update", "");
     for (of_type, old, new) in ONE_HASH {
-        for index in ["(u)", "((u + 0))", "(u) WHERE id > 0"] {
+        for index in ["(u)", "(coalesce(u, u))", "(u) WHERE id > 0"] {
             let table = format!(
                 "CREATE TABLE n (id int4 PRIMARY KEY, u {of_type}); CREATE UNIQUE INDEX ON n {index};
                 INSERT INTO n VALUES (1, {old})"
@@ -281,13 +368,13 @@ fn sessions_of_one_member_commit_values_with_the_same_hash() {
 #[test]
 fn commits_of_other_values_with_its_hash_hide_no_duplicate_from_an_optimistic_session() {
     support::share_group();
-    let init = "CREATE TABLE n (u int8 UNIQUE DEFERRABLE)";
+    let init = "CREATE TABLE n (u int4[] UNIQUE DEFERRABLE)";
     let group = three("one-hash-optimist", init);
     let mut optimist = group.optimist(2);
-    run(&mut optimist, "BEGIN; INSERT INTO n VALUES (1)");
-    group.execute(3, "INSERT INTO n VALUES (1)");
-    let mut holder = session(&group, 2, "BEGIN; INSERT INTO n VALUES (4294967296)");
-    group.execute(2, "INSERT INTO n VALUES (12884901890)");
+    run(&mut optimist, "BEGIN; INSERT INTO n VALUES ('{1}')");
+    group.execute(3, "INSERT INTO n VALUES ('{1}')");
+    let mut holder = session(&group, 2, "BEGIN; INSERT INTO n VALUES ('[2:2]={1}')");
+    group.execute(2, "INSERT INTO n VALUES ('[3:3]={1}')");
     run(&mut holder, "COMMIT");
     fails(&mut optimist, "COMMIT", "40001");
     group.assert_identical();
@@ -296,11 +383,15 @@ fn commits_of_other_values_with_its_hash_hide_no_duplicate_from_an_optimistic_se
 #[test]
 fn the_lock_of_a_new_key_does_not_stand_for_an_old_row_with_its_hash() {
     support::share_group();
-    let init = "CREATE TABLE n (id numeric PRIMARY KEY, v int4); INSERT INTO n VALUES (-5, 0)";
+    let init = "CREATE TABLE n (id int4[] PRIMARY KEY, v int4); INSERT INTO n VALUES ('{5}', 0)";
     let group = three("one-hash-locks", init);
     let mut holder = session(&group, 3, "BEGIN; SELECT FROM n FOR UPDATE");
-    let writer = session(&group, 2, "BEGIN; INSERT INTO n VALUES (5, 0)");
-    let waiting = Waiting::begin(&group, writer, "UPDATE n SET v = 1 WHERE id = -5; COMMIT");
+    let writer = session(&group, 2, "BEGIN; INSERT INTO n VALUES ('[2:2]={5}', 0)");
+    let waiting = Waiting::begin(
+        &group,
+        writer,
+        "UPDATE n SET v = 1 WHERE id = '{5}'; COMMIT",
+    );
     run(&mut holder, "COMMIT");
     waiting.ends_with("00000");
     group.assert_identical();
