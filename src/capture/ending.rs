@@ -1,6 +1,6 @@
 //! What capture forgets at the end of a transaction, and at the rollback of a subtransaction.
 
-use super::{frozen, schema, scope, serializable, state, transaction, unlogged};
+use super::{frozen, hashing, schema, scope, serializable, state, transaction, unlogged};
 
 /// Called when a transaction has ended at all levels.
 pub fn transaction_ended() {
@@ -8,6 +8,7 @@ pub fn transaction_ended() {
     schema::transaction_ended();
     serializable::transaction_ended();
     unlogged::forget(0);
+    hashing::transaction_ended();
     state::transaction_ended();
 }
 

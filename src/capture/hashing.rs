@@ -3,30 +3,41 @@
 //! The previous release knows only PostgreSQL's hashes. A transaction that may meet one of its
 //! commits uses those too, for locks, for certification and for reads.
 
-use super::{state, transaction};
 use crate::pg::guard::Result;
 use crate::pg::relation::HashProc;
-use crate::pg::transaction::is_serializable;
 use crate::pg::{heap, shmem, sys};
+use pgr_core::ids::Gid;
 use pgr_core::writeset::hash::{Hashing, KeyHash, NULL_VALUE};
 use smallvec::SmallVec;
+use std::cell::Cell;
 
 /// The keys of one row or value. There are none if nothing can conflict with it.
 pub type Keys = SmallVec<u64, 2>;
 
-/// The ways in which the current transaction hashes. They stay the same until its end.
+thread_local! {
+    /// Whether the current transaction meets only commits with exact keys, once that is decided.
+    static IS_EXACT: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+/// Notes that the transaction may meet any commit after this GID.
+pub(super) fn begin_at(gid: Gid) {
+    let is_exact = shmem::lock_state().is_exact_after(gid);
+    IS_EXACT.set(Some(is_exact && IS_EXACT.get() != Some(false)));
+}
+
+pub(super) fn transaction_ended() {
+    IS_EXACT.set(None);
+}
+
+/// The ways in which the current transaction hashes. It keeps each of them until its end.
 pub(super) fn current() -> &'static [Hashing] {
-    state::with(|t| {
-        let seen = match is_serializable() {
-            true => t.bounds.low,
-            false => transaction::now(),
-        };
-        *t.hashing
-            .get_or_insert_with(|| match shmem::lock_state().is_exact_after(seen) {
-                true => &[Hashing::Exact],
-                false => &[Hashing::Exact, Hashing::Stock],
-            })
-    })
+    if IS_EXACT.get().is_none() {
+        begin_at(shmem::order().shown());
+    }
+    match IS_EXACT.get() {
+        Some(true) => &[Hashing::Exact],
+        _ => &[Hashing::Exact, Hashing::Stock],
+    }
 }
 
 /// The different keys that `key` makes in these ways.

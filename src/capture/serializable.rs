@@ -1,6 +1,7 @@
 //! The snapshot and the read set of a SERIALIZABLE transaction, and what they allow it to do.
 //! `read.rs` fills the read set.
 
+use super::hashing;
 use super::state::{self, Duty, Snapshot};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::leader_slot;
@@ -47,6 +48,7 @@ pub fn begin_reads(stamped: Option<SnapshotBounds>) {
         t.bounds = stamped.unwrap_or(t.bounds);
         t.duty = stamped.map_or(Duty::None, |_| Duty::Stamps);
         let reads = t.reads.insert(ReadSet::new(t.bounds.low));
+        hashing::begin_at(t.bounds.low);
         if stamped.is_some() {
             reads.clear_news();
         }

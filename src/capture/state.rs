@@ -6,7 +6,6 @@ use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::ids::Gid;
 use pgr_core::shmem::row_hashes::{GROUPS, Sums};
 use pgr_core::shmem::stamps::SnapshotBounds;
-use pgr_core::writeset::hash::Hashing;
 use pgr_core::writeset::read_set::ReadSet;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -56,8 +55,6 @@ pub(super) struct Transaction {
     pub unread: BTreeMap<u32, u32>,
     /// Whether it has written a table whose keys can change with a type.
     pub has_unstable_keys: bool,
-    /// How it hashes the keys of rows; `None` before the first one.
-    pub hashing: Option<&'static [Hashing]>,
     /// What is known of its snapshot. Before it has one, that of a snapshot at this moment.
     pub bounds: SnapshotBounds,
     /// What it must do about late writers.
@@ -84,7 +81,6 @@ impl Transaction {
         scans: Vec::new(),
         unread: BTreeMap::new(),
         has_unstable_keys: false,
-        hashing: None,
         bounds: SnapshotBounds {
             low: Gid::ZERO,
             high: Gid::ZERO,

@@ -48,7 +48,7 @@ pub struct SharedLockState {
     pub(super) acknowledged: AtomicU64,
     /// What the server showed when the manager began.
     pub(super) inherited: AtomicU64,
-    /// One more than the GID after which all commits have exact keys; else 0. The replica writes it.
+    /// One more than the GID after which all commits have exact keys, or 0. Set by the replica.
     exact_after: AtomicU64,
     /// Counts of remote strong locks, by the hashes of their keys.
     remote_locks: [RemoteLockBucket; REMOTE_LOCK_BUCKETS],
@@ -200,7 +200,7 @@ impl SharedLockState {
         self.resigned.load(SeqCst) == fencing_token
     }
 
-    /// Forgets the fencing tokens and GIDs of an earlier group, whose numbers the next one uses again.
+    /// Forgets the fencing tokens and GIDs of an earlier group, whose numbers the next one reuses.
     pub fn forget_group(&self) {
         self.has_group.store(false, SeqCst);
         self.resigned.store(0, SeqCst);

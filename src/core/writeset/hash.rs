@@ -9,8 +9,8 @@ pub const VALUE_SEED: u64 = 0x5067_5f72;
 /// Hash of a null under NULLS NOT DISTINCT.
 pub const NULL_VALUE: u64 = 0x9ae1_6a3b_2f90_404f;
 
-/// How a value is hashed. The two agree unless it has a negative or special numeric, or 64 bits that
-/// no 32 can hold.
+/// How a value is hashed. The two agree unless it has a negative or special numeric, or an
+/// integer that needs more than 32 bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hashing {
     /// With the sign of a numeric and all bits of an integer, for the keys of rows and of unique

@@ -5,8 +5,8 @@
 //! reads there, it promises what it has only delivered. Then its statements wait until it shows
 //! that.
 //!
-//! The origin of a commit always gets the promises. The others need them only when a session has met
-//! the commit. They get them unasked while commits are rare, and for a while after they have asked.
+//! The origin of a commit always gets the promises. The others need them only when a session has
+//! met the commit. They get them unasked while commits are rare, and for a while after a request.
 //!
 //! Why a read under a lease misses no acknowledged commit: a member relies on its lease for
 //! `READ_LEASE` from the moment at which it *asked* for a read barrier, if that barrier was reached
