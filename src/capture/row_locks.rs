@@ -49,7 +49,7 @@ pub struct Wanted {
 /// A value of a deferrable unique index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Value {
-    /// The key of its lock. Unequal values can share it, as arrays with other bounds do.
+    /// The key of its lock. Unequal values can share it.
     pub key: Key,
     /// The digest of its bytes.
     image: u64,

@@ -9,12 +9,11 @@ pub const VALUE_SEED: u64 = 0x5067_5f72;
 /// Hash of a null under NULLS NOT DISTINCT.
 pub const NULL_VALUE: u64 = 0x9ae1_6a3b_2f90_404f;
 
-/// How a value is hashed. The two agree unless it has a negative or special numeric, or an
-/// integer that needs more than 32 bits.
+/// How a value is hashed. The two agree for small integers, positive numerics and strings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hashing {
-    /// With the sign of a numeric and all bits of an integer, for the keys of rows and of unique
-    /// values. Their writers wait for each other, so a common hash could cause a deadlock.
+    /// With what PostgreSQL leaves out, such as the sign of a numeric. It is for the keys of rows
+    /// and of unique values, whose writers wait for each other.
     Exact,
     /// As in PostgreSQL, for the keys that only searches meet.
     Stock,

@@ -4,6 +4,7 @@ use super::{Waiting, code, everywhere, fails, number, prepare, run, session, thr
 use crate::processes::process_of;
 use nix::sys::signal::{Signal, kill};
 use pgr_core::writeset::hash::VALUE_SEED;
+use support::TestGroup;
 
 const DEFERRED: &str =
     "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
@@ -161,14 +162,13 @@ fn a_duplicate_that_comes_and_goes_before_the_index_has_the_row_fails_nobody() {
 
 #[test]
 fn sessions_that_wait_get_no_serialization_failure_over_a_few_unique_values() {
-    let group = whole("unique-load", 3, "deadlock_timeout = 20ms\n", "");
+    let group = whole("unique-load", 3, "deadlock_timeout = 20ms\n", WEAK);
     group.allow_blockers();
     let insert = |value| format!("INSERT INTO d VALUES (random(1, 8), {value})");
     let plain = "random(1, 8)";
     let upsert = insert(plain) + " ON CONFLICT (id) DO UPDATE SET u = excluded.u";
-    let shift = insert("array_fill(random(1, 3), '{1}', ARRAY[random(1, 2)])")
-        + "; UPDATE d SET u = array_fill(u[array_lower(u, 1)], '{1}', ARRAY[3 - array_lower(u, 1)])
-        WHERE id = (SELECT random(1, 8))";
+    let shift = insert("random(1, 3) + 65536 * random(0, 1)")
+        + "; UPDATE d SET u = u::int4 # 65536 WHERE id = (SELECT random(1, 8))";
     let deferred = "DEFERRABLE INITIALLY DEFERRED";
     for (of_type, timing, change) in [
         ("int4", deferred, insert(plain)),
@@ -178,8 +178,8 @@ fn sessions_that_wait_get_no_serialization_failure_over_a_few_unique_values() {
             insert("round(random(1, 8), random(0, 2))"),
         ),
         ("int4", deferred, upsert),
-        ("int4[]", deferred, shift.clone()),
-        ("int4[]", "", shift),
+        ("weak", deferred, shift.clone()),
+        ("weak", "", shift),
     ] {
         let table = format!("CREATE TABLE d (id int4 PRIMARY KEY, u {of_type} UNIQUE {timing})");
         group.execute(1, &table);
@@ -227,6 +227,11 @@ fn writers_of_values_that_only_postgresql_hashes_alike_do_not_meet() {
         ("numrange", "[-9,-5]", "[-9,5]", "[-9.0,-5]"),
         ("amount", "(-5)", "(5)", "(-5.0)"),
         ("jsonb", "[-5]", "[5]", "[-5.0]"),
+        ("jsonb", "[[1], 2]", "[[1, 2]]", "[[1.0], 2]"),
+        ("jsonb", "5", "[5]", "5.0"),
+        ("jsonb", "[]", "{}", "[ ]"),
+        ("int4[]", "[2:2]={5}", "{5}", "[2:2]={05}"),
+        ("int4[]", "{{1},{2}}", "{{1,2}}", "[1:2][1:1]={{1},{2}}"),
     ] {
         let table =
             format!("CREATE TABLE n (id {of_type} PRIMARY KEY, u {of_type} UNIQUE DEFERRABLE)");
@@ -255,110 +260,60 @@ fn writers_of_values_that_only_postgresql_hashes_alike_do_not_meet() {
     group.assert_identical();
 }
 
-/// The hash of an array ignores its bounds, and that of a jsonb the ends of its containers.
-const ONE_HASH: [(&str, &str, &str); 2] = [
-    ("int4[]", "'[2:2]={5}'", "'{5}'"),
-    ("jsonb", "'[[1], 2]'", "'[[1, 2]]'"),
-];
+/// An integer whose hash has only the lowest 16 bits.
+const WEAK: &str = "CREATE TYPE weak;
+    CREATE FUNCTION weak_in(cstring) RETURNS weak IMMUTABLE STRICT LANGUAGE internal AS 'int4in';
+    CREATE FUNCTION weak_out(weak) RETURNS cstring IMMUTABLE STRICT LANGUAGE internal AS 'int4out';
+    CREATE TYPE weak (INPUT = weak_in, OUTPUT = weak_out, LIKE = int4);
+    CREATE CAST (int4 AS weak) WITHOUT FUNCTION AS ASSIGNMENT;
+    CREATE CAST (weak AS int4) WITHOUT FUNCTION;
+    CREATE FUNCTION eq(weak, weak) RETURNS bool IMMUTABLE STRICT LANGUAGE internal AS 'int4eq';
+    CREATE FUNCTION lt(weak, weak) RETURNS bool IMMUTABLE STRICT LANGUAGE internal AS 'int4lt';
+    CREATE FUNCTION cmp(weak, weak) RETURNS int4 IMMUTABLE STRICT LANGUAGE internal AS 'btint4cmp';
+    CREATE FUNCTION hash(weak) RETURNS int4 IMMUTABLE STRICT LANGUAGE internal AS 'hashint2';
+    CREATE FUNCTION hash(weak, int8) RETURNS int8 IMMUTABLE STRICT LANGUAGE internal AS 'hashint2extended';
+    CREATE OPERATOR = (FUNCTION = eq, LEFTARG = weak, RIGHTARG = weak);
+    CREATE OPERATOR < (FUNCTION = lt, LEFTARG = weak, RIGHTARG = weak);
+    CREATE OPERATOR CLASS weak_ops DEFAULT FOR TYPE weak USING btree
+        AS OPERATOR 1 <, OPERATOR 3 =, FUNCTION 1 cmp;
+    CREATE OPERATOR CLASS weak_ops DEFAULT FOR TYPE weak USING hash
+        AS OPERATOR 1 =, FUNCTION 1 hash(weak), FUNCTION 2 hash(weak, int8)";
+
+/// Values of that type with one hash.
+const ONE_HASH: [&str; 3] = ["'5'", "'65541'", "'131077'"];
+
+/// A group that has this type, for a test that breaks no member.
+fn with_weak(name: &str, tables: &str) -> TestGroup {
+    support::share_group();
+    three(name, &format!("{WEAK}; {tables}"))
+}
 
 #[test]
 fn a_session_that_has_locked_another_row_with_its_hash_does_not_fail_a_writer() {
-    support::share_group();
-    let group = three("one-hash-lockers", "CREATE TABLE other ()");
-    for (of_type, one, other) in ONE_HASH {
-        // Without a primary key, a row is locked by its unique values.
-        for key in ["PRIMARY KEY", "UNIQUE"] {
-            let table = format!(
-                "CREATE TABLE n (id {of_type} {key}, v int4); INSERT INTO n VALUES ({one}), ({other})"
-            );
-            group.execute(1, &table);
-            let locks =
-                format!("SELECT FROM n WHERE id = {other} FOR UPDATE; INSERT INTO other SELECT");
-            for (mut locker, change) in [
-                (
-                    group.optimist(2),
-                    format!("UPDATE n SET v = 1 WHERE id = {one}"),
-                ),
-                (
-                    group.client(2),
-                    format!("SELECT FROM n WHERE id = {one} FOR KEY SHARE"),
-                ),
-                (group.optimist(2), format!("DELETE FROM n WHERE id = {one}")),
-            ] {
-                let begin = format!("BEGIN; {change}; INSERT INTO other SELECT");
-                let mut writer = session(&group, 2, &begin);
-                run(&mut locker, &locks);
-                run(&mut writer, "COMMIT");
-            }
-            group.execute(1, "DROP TABLE n");
-        }
-    }
-    group.assert_identical();
-}
-
-#[test]
-fn an_update_to_a_value_with_the_same_hash_keeps_out_its_duplicate() {
-    support::share_group();
-    let group = three("one-hash-update", "");
-    for (of_type, old, new) in ONE_HASH {
-        for index in ["(u)", "(coalesce(u, u))", "(u) WHERE id > 0"] {
-            let table = format!(
-                "CREATE TABLE n (id int4 PRIMARY KEY, u {of_type}); CREATE UNIQUE INDEX ON n {index};
-                INSERT INTO n VALUES (1, {old})"
-            );
-            group.execute(1, &table);
-            let update = |to| format!("BEGIN; UPDATE n SET u = {to} WHERE id = 1");
-            let insert = |value| format!("INSERT INTO n VALUES (2, {value})");
-            let mut first = session(&group, 2, &update(new));
-            let waiting = Waiting::begin(&group, group.client(3), &insert(new));
-            run(&mut first, "COMMIT");
-            waiting.ends_with("23505");
-
-            let mut optimist = group.optimist(2);
-            run(&mut optimist, &update(old));
-            group.execute(3, &insert(old));
-            fails(&mut optimist, "COMMIT", "40001");
-            group.execute(1, "DROP TABLE n");
-        }
-    }
-    group.assert_identical();
-}
-
-#[test]
-fn a_removed_deferrable_value_does_not_make_up_for_another_with_its_hash() {
-    support::share_group();
-    let group = three("one-hash-deferrable", "");
-    for (of_type, old, new) in ONE_HASH {
-        for change in [
-            format!("UPDATE n SET u = {new}"),
-            format!("DELETE FROM n; INSERT INTO n VALUES (3, {new})"),
-        ] {
-            let table = format!(
-                "CREATE TABLE n (id int4 PRIMARY KEY, u {of_type} UNIQUE DEFERRABLE);
-                INSERT INTO n VALUES (1, {old})"
-            );
-            group.execute(1, &table);
-            let mut optimist = group.optimist(2);
-            run(&mut optimist, &format!("BEGIN; {change}"));
-            group.execute(3, &format!("INSERT INTO n VALUES (2, {new})"));
-            fails(&mut optimist, "COMMIT", "40001");
-            group.execute(1, "DROP TABLE n");
-        }
-    }
-    group.assert_identical();
-}
-
-#[test]
-fn sessions_of_one_member_commit_values_with_the_same_hash() {
-    support::share_group();
-    let group = three("one-hash-sessions", "");
-    for (of_type, one, other) in ONE_HASH {
-        let table = format!("CREATE TABLE n (u {of_type} UNIQUE DEFERRABLE)");
+    let group = with_weak("one-hash-lockers", "CREATE TABLE other ()");
+    let [one, other, _] = ONE_HASH;
+    let locks = format!("SELECT FROM n WHERE id = {other} FOR UPDATE; INSERT INTO other SELECT");
+    // Without a primary key, a row is locked by its unique values.
+    for key in ["PRIMARY KEY", "UNIQUE"] {
+        let table = format!(
+            "CREATE TABLE n (id weak {key}, v int4); INSERT INTO n VALUES ({one}), ({other})"
+        );
         group.execute(1, &table);
-        for mut second in [group.client(2), group.optimist(2)] {
-            let mut first = session(&group, 2, &format!("BEGIN; INSERT INTO n VALUES ({one})"));
-            run(&mut second, &format!("INSERT INTO n VALUES ({other})"));
-            run(&mut first, "COMMIT; DELETE FROM n");
+        for (mut locker, change) in [
+            (
+                group.optimist(2),
+                format!("UPDATE n SET v = 1 WHERE id = {one}"),
+            ),
+            (
+                group.client(2),
+                format!("SELECT FROM n WHERE id = {one} FOR KEY SHARE"),
+            ),
+            (group.optimist(2), format!("DELETE FROM n WHERE id = {one}")),
+        ] {
+            let begin = format!("BEGIN; {change}; INSERT INTO other SELECT");
+            let mut writer = session(&group, 2, &begin);
+            run(&mut locker, &locks);
+            run(&mut writer, "COMMIT");
         }
         group.execute(1, "DROP TABLE n");
     }
@@ -366,15 +321,80 @@ fn sessions_of_one_member_commit_values_with_the_same_hash() {
 }
 
 #[test]
+fn an_update_to_a_value_with_the_same_hash_keeps_out_its_duplicate() {
+    let group = with_weak("one-hash-update", "");
+    let [old, new, _] = ONE_HASH;
+    for index in ["(u)", "((coalesce(u, u)))", "(u) WHERE id > 0"] {
+        let table = format!(
+            "CREATE TABLE n (id int4 PRIMARY KEY, u weak); CREATE UNIQUE INDEX ON n {index};
+            INSERT INTO n VALUES (1, {old})"
+        );
+        group.execute(1, &table);
+        let update = |to| format!("BEGIN; UPDATE n SET u = {to} WHERE id = 1");
+        let insert = |value| format!("INSERT INTO n VALUES (2, {value})");
+        let mut first = session(&group, 2, &update(new));
+        let waiting = Waiting::begin(&group, group.client(3), &insert(new));
+        run(&mut first, "COMMIT");
+        waiting.ends_with("23505");
+
+        let mut optimist = group.optimist(2);
+        run(&mut optimist, &update(old));
+        group.execute(3, &insert(old));
+        fails(&mut optimist, "COMMIT", "40001");
+        group.execute(1, "DROP TABLE n");
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn a_removed_deferrable_value_does_not_make_up_for_another_with_its_hash() {
+    let group = with_weak("one-hash-deferrable", "");
+    let [old, new, _] = ONE_HASH;
+    for change in [
+        format!("UPDATE n SET u = {new}"),
+        format!("DELETE FROM n; INSERT INTO n VALUES (3, {new})"),
+    ] {
+        let table = format!(
+            "CREATE TABLE n (id int4 PRIMARY KEY, u weak UNIQUE DEFERRABLE);
+            INSERT INTO n VALUES (1, {old})"
+        );
+        group.execute(1, &table);
+        let mut optimist = group.optimist(2);
+        run(&mut optimist, &format!("BEGIN; {change}"));
+        group.execute(3, &format!("INSERT INTO n VALUES (2, {new})"));
+        fails(&mut optimist, "COMMIT", "40001");
+        group.execute(1, "DROP TABLE n");
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn sessions_of_one_member_commit_values_with_the_same_hash() {
+    let group = with_weak(
+        "one-hash-sessions",
+        "CREATE TABLE n (u weak UNIQUE DEFERRABLE)",
+    );
+    let [one, other, _] = ONE_HASH;
+    for mut second in [group.client(2), group.optimist(2)] {
+        let mut first = session(&group, 2, &format!("BEGIN; INSERT INTO n VALUES ({one})"));
+        run(&mut second, &format!("INSERT INTO n VALUES ({other})"));
+        run(&mut first, "COMMIT; DELETE FROM n");
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn commits_of_other_values_with_its_hash_hide_no_duplicate_from_an_optimistic_session() {
-    support::share_group();
-    let init = "CREATE TABLE n (u int4[] UNIQUE DEFERRABLE)";
-    let group = three("one-hash-optimist", init);
+    let group = with_weak(
+        "one-hash-optimist",
+        "CREATE TABLE n (u weak UNIQUE DEFERRABLE)",
+    );
+    let [one, second, third] = ONE_HASH.map(|value| format!("INSERT INTO n VALUES ({value})"));
     let mut optimist = group.optimist(2);
-    run(&mut optimist, "BEGIN; INSERT INTO n VALUES ('{1}')");
-    group.execute(3, "INSERT INTO n VALUES ('{1}')");
-    let mut holder = session(&group, 2, "BEGIN; INSERT INTO n VALUES ('[2:2]={1}')");
-    group.execute(2, "INSERT INTO n VALUES ('[3:3]={1}')");
+    run(&mut optimist, &format!("BEGIN; {one}"));
+    group.execute(3, &one);
+    let mut holder = session(&group, 2, &format!("BEGIN; {second}"));
+    group.execute(2, &third);
     run(&mut holder, "COMMIT");
     fails(&mut optimist, "COMMIT", "40001");
     group.assert_identical();
@@ -382,16 +402,14 @@ fn commits_of_other_values_with_its_hash_hide_no_duplicate_from_an_optimistic_se
 
 #[test]
 fn the_lock_of_a_new_key_does_not_stand_for_an_old_row_with_its_hash() {
-    support::share_group();
-    let init = "CREATE TABLE n (id int4[] PRIMARY KEY, v int4); INSERT INTO n VALUES ('{5}', 0)";
-    let group = three("one-hash-locks", init);
+    let [old, new, _] = ONE_HASH;
+    let table =
+        format!("CREATE TABLE n (id weak PRIMARY KEY, v int4); INSERT INTO n VALUES ({old})");
+    let group = with_weak("one-hash-locks", &table);
     let mut holder = session(&group, 3, "BEGIN; SELECT FROM n FOR UPDATE");
-    let writer = session(&group, 2, "BEGIN; INSERT INTO n VALUES ('[2:2]={5}', 0)");
-    let waiting = Waiting::begin(
-        &group,
-        writer,
-        "UPDATE n SET v = 1 WHERE id = '{5}'; COMMIT",
-    );
+    let writer = session(&group, 2, &format!("BEGIN; INSERT INTO n VALUES ({new})"));
+    let update = format!("UPDATE n SET v = 1 WHERE id = {old}; COMMIT");
+    let waiting = Waiting::begin(&group, writer, &update);
     run(&mut holder, "COMMIT");
     waiting.ends_with("00000");
     group.assert_identical();
