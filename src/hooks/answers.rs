@@ -40,6 +40,11 @@ extern "C" fn pgr_meets_decoded(group: u64, gid: u64) {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_meets_shown() {
+    boundary_nofail(answers::meet_shown);
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_may_answer() -> bool {
     boundary_nofail(answers::may_answer)
 }

@@ -77,6 +77,7 @@ extern "C" fn PgrCoordinatorMain(_argument: sys::Datum) {
 extern "C" fn pgr_before_login() {
     if shmem::try_shared().is_some() {
         boundary(|| {
+            answers::begin_session();
             super::transactions::watch_exit()?;
             login::before_login()?;
             configuration::before_authentication()
@@ -104,7 +105,7 @@ extern "C" fn pgr_backend_gate() {
             databases::load_own()?;
             singleton::enter_session()?;
             if backend::may_reach_client() {
-                answers::begin_session();
+                answers::watch_reads();
             }
         }
         membership::refresh();

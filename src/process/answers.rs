@@ -11,9 +11,9 @@
 //! Errors, waits for locks, advisory locks, and views of transactions count as having met all that
 //! shows.
 //!
-//! Only these are exempt: authentication, and sessions with `eventual` reads. A member that can
-//! confirm nothing drops what follows from replicated data, and lets the rest pass, so that its
-//! administrators can work.
+//! Only these are exempt: authentication, `eventual` reads, and physical copies of the server. A
+//! member that can confirm nothing drops what follows from replicated data, and lets the rest pass,
+//! so that its administrators can work.
 
 use super::channel::{self, slot};
 use super::disks::is_stalled;
@@ -53,10 +53,12 @@ fn set_holds(holds: Holds) {
     }
 }
 
-/// Called when a client is authenticated.
+pub use answers::watch_reads;
+
+/// Called before a client is authenticated. What its login reads serves its statements, too.
 pub fn begin_session() {
     forget(slot());
-    answers::watch_reads();
+    watch_reads();
 }
 
 /// Called before this server begins in another group, whose GIDs mean other commits.
@@ -97,18 +99,25 @@ fn raise(met: &AtomicU64, gid: Gid) {
     }
 }
 
+fn is_data(table: u32) -> bool {
+    table >= FIRST_NORMAL_OID || table == sys::LargeObjectRelationId
+}
+
 fn met_in(table: u32) -> &'static AtomicU64 {
-    match table >= FIRST_NORMAL_OID || table == sys::LargeObjectRelationId {
+    match is_data(table) {
         true => &session().met_in_data,
         false => &session().met_otherwise,
     }
 }
 
-/// Whether [`meet_writer`] could make a difference.
+/// Whether [`meet_writer`] is due. Catalogs always count, because their caches serve later
+/// statements.
 #[must_use]
 pub fn is_unmet(xid: u32, table: u32) -> bool {
     let gid = shmem::order().recent.gid_of(xid);
-    gid > shmem::lock_state().acknowledged() && gid.0 > met_in(table).load(SeqCst)
+    gid > shmem::lock_state().acknowledged()
+        && gid.0 > met_in(table).load(SeqCst)
+        && !(is_data(table) && guc::reads() == Reads::Eventual)
 }
 
 /// Notes that the session has looked at a row version that this XID has written or deleted.

@@ -41,6 +41,13 @@ pub fn before_statement_without_snapshot() -> Result<()> {
     }
 }
 
+/// Called before SHOW, which takes no snapshot, and may tell what the login has read.
+pub fn before_show() {
+    if fresh::reads() != Reads::Eventual && is_client_of_group() {
+        answers::begin_statement(true);
+    }
+}
+
 /// Called before a transaction of the replicated database takes its first snapshot, or a statement
 /// locks tables.
 pub fn before_snapshot() -> Result<()> {

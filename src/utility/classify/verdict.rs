@@ -41,6 +41,10 @@ pub(super) fn verdict(
     unsafe {
         Ok(match (*statement).type_ {
             sys::T_TransactionStmt => Allowed,
+            sys::T_VariableShowStmt => {
+                consistency::before_show();
+                Allowed
+            }
             sys::T_VariableSetStmt if names_object(node(statement)) => {
                 consistency::before_statement_without_snapshot()?;
                 Allowed
@@ -53,7 +57,6 @@ pub(super) fn verdict(
             | sys::T_PrepareStmt
             | sys::T_ExecuteStmt
             | sys::T_DeallocateStmt
-            | sys::T_VariableShowStmt
             | sys::T_LoadStmt
             | sys::T_CheckPointStmt
             | sys::T_AlterSystemStmt
@@ -98,7 +101,7 @@ pub(super) fn verdict(
             }
             sys::T_LockStmt | sys::T_TruncateStmt => {
                 consistency::before_statement_without_snapshot()?;
-if (*statement).type_ == sys::T_TruncateStmt {
+                if (*statement).type_ == sys::T_TruncateStmt {
                     group_xid::before_write()?;
                 }
                 Allowed

@@ -118,7 +118,7 @@ impl Round {
 
 #[test]
 fn whatever_tells_of_a_commit_waits_until_all_members_see_it() {
-    let group = group("answers", "");
+    let group = group("answers", "track_commit_timestamp = on\n");
     let in_savepoint = "SAVEPOINT s; INSERT INTO t VALUES (2); RELEASE s";
     let in_parallel = "SET debug_parallel_query = on; SELECT FROM t WHERE id = 3";
     for (writes, learns, outcome) in [
@@ -150,6 +150,8 @@ fn whatever_tells_of_a_commit_waits_until_all_members_see_it() {
             "00000",
         ),
         ("", "SELECT pg_xact_status('$xid')", "00000"),
+        ("", "SELECT pg_last_committed_xact()", "00000"),
+        ("", "TABLE pg_prepared_xacts", "00000"),
     ] {
         let mut learner = session(&group, 2, "TABLE t");
         let round = Round::begin(&group, writes);
@@ -158,6 +160,20 @@ fn whatever_tells_of_a_commit_waits_until_all_members_see_it() {
         round.assert_seen(learns);
     }
     group.assert_identical();
+}
+
+#[test]
+fn what_a_login_has_read_holds_the_first_statement() {
+    let group = group("answers-login", "");
+    for (size, learns) in [
+        (5, "SHOW work_mem"),
+        (6, "SELECT current_setting('work_mem')"),
+    ] {
+        let change = format!("ALTER ROLE postgres SET work_mem = '{size}MB'");
+        let round = Round::begin(&group, &change);
+        session(&group, 2, learns);
+        round.assert_seen(learns);
+    }
 }
 
 #[test]
@@ -256,8 +272,9 @@ fn what_can_not_be_confirmed_is_dropped_with_its_connection() {
     // On a slow machine, the lease of member 3 may be revoked first.
     let is_dropped = || {
         let [mut learner, mut admin] = [(); 2].map(|()| session(&group, 2, "TABLE t"));
+        let mut listener = session(&group, 2, "LISTEN other");
         let leader = coordinator(&mut watcher(&group, 1));
-        let round = Round::begin(&group, "");
+        let round = Round::begin(&group, "NOTIFY one");
         let pause = Pause::of(leader);
         let outcome = code(&learner.batch_execute(ROUND)).to_owned();
         assert_eq!(code(&admin.batch_execute("SELECT 1 / 0")), "22012");
@@ -265,6 +282,9 @@ fn what_can_not_be_confirmed_is_dropped_with_its_connection() {
             &mut admin,
             "SELECT FROM pg_class, pg_stat_replication_group",
         );
+        let eventual = "BEGIN; SET LOCAL replication_consistency = eventual; TABLE round; COMMIT";
+        run(&mut admin, eventual);
+        run(&mut listener, "SELECT 1");
         drop((pause, round.pause));
         let committed = round.writer.join().expect("a writer");
         assert!(

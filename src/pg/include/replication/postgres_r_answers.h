@@ -29,6 +29,7 @@ extern PGDLLIMPORT bool pgr_holds_answers;
 extern void pgr_do_looked_at(HeapTuple tuple, Snapshot snapshot);
 extern void pgr_do_decodes(XLogReaderState *record);
 
+extern void pgr_do_meets_shown(void);
 extern bool pgr_do_may_answer(void);
 extern void pgr_do_before_sending(void);
 extern void pgr_do_reports_error(int sqlerrcode, bool follows_output);
@@ -44,6 +45,14 @@ pgr_looked_at(int verdict, HeapTuple tuple, Snapshot snapshot)
 	if (unlikely(pgr_oldest_recent != NULL))
 		pgr_do_looked_at(tuple, snapshot);
 	return verdict;
+}
+
+/* The session may learn of any commit that this server shows.  Raises nothing. */
+static inline void
+pgr_meets_shown(void)
+{
+	if (unlikely(pgr_oldest_recent != NULL))
+		pgr_do_meets_shown();
 }
 
 /* Before a record is decoded. */
