@@ -371,7 +371,7 @@ fn update_row(
     for unique in uniques() {
         let before = unique_keys(relation, unique, was.as_ref(), (&s.old, old_row.data))?;
         let after = unique_keys(relation, unique, is.as_ref(), (&s.new, new_row.data))?;
-        // Unequal values can share a key, as arrays with other bounds do.
+        // Unequal values can share a key.
         let has_same_expressions = match (&was, &is, unique.source.definition()) {
             (Some(was), Some(is), Some(digest)) => was.agrees_with(is, digest),
             _ => true,
@@ -537,6 +537,9 @@ pub fn lock(rel: Handle, tuple: Tuple, mode: LockMode) -> Result<()> {
                 0
             };
             let flags = KEY_LOCK_ONLY | of_relation;
+            if (mode, of) == (LockMode::KeyShare, KeyOf::Row) && relation.is_keyless() {
+                state::with(|t| t.follows_updates.insert(relation.oid));
+            }
             let add = match of {
                 KeyOf::Row => row_locks::own_key,
                 KeyOf::UniqueValue | KeyOf::Relation => row_locks::key,

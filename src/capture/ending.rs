@@ -1,6 +1,7 @@
 //! What capture forgets at the end of a transaction, and at the rollback of a subtransaction.
 
 use super::{frozen, hashing, schema, scope, serializable, state, transaction, unlogged};
+use crate::pg::heap;
 
 /// Called when a transaction has ended at all levels.
 pub fn transaction_ended() {
@@ -9,6 +10,7 @@ pub fn transaction_ended() {
     serializable::transaction_ended();
     unlogged::forget(0);
     hashing::transaction_ended();
+    heap::forget_row_locks();
     state::transaction_ended();
 }
 

@@ -8,7 +8,7 @@
 //! refused.
 
 use super::transaction::{self, Extent};
-use super::{serializable, table_lock};
+use super::{serializable, state, table_lock};
 use crate::pg::guard::Result;
 use crate::pg::large_object::{PAGES, PAGES_INDEX};
 use crate::pg::locks::{self, RelationLock};
@@ -43,6 +43,12 @@ pub fn list_locks() -> Result<Vec<Lock>> {
         return Err(unsupported());
     }
     transaction::enter()?;
+    for table in state::with(|t| std::mem::take(&mut t.follows_updates)) {
+        transaction::append(|builder| {
+            builder.lock_all_rows(table, transaction::now());
+            Ok(())
+        })?;
+    }
     let (mut listed, database) = (Vec::new(), membership::number());
     let relation_locks = locks::of_relations()?;
     for lock in &relation_locks {

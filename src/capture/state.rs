@@ -8,7 +8,7 @@ use pgr_core::shmem::row_hashes::{GROUPS, Sums};
 use pgr_core::shmem::stamps::SnapshotBounds;
 use pgr_core::writeset::read_set::ReadSet;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;
 
 /// What the last message of the changeset says about frozen rows.
@@ -55,6 +55,9 @@ pub(super) struct Transaction {
     pub unread: BTreeMap<u32, u32>,
     /// Whether it has written a table whose keys can change with a type.
     pub has_unstable_keys: bool,
+    /// The tables in which it has locked a row FOR KEY SHARE by its content. A session of this
+    /// member can update such a row. The heap's lock then passes to a version with another key.
+    pub follows_updates: BTreeSet<u32>,
     /// What is known of its snapshot. Before it has one, that of a snapshot at this moment.
     pub bounds: SnapshotBounds,
     /// What it must do about late writers.
@@ -81,6 +84,7 @@ impl Transaction {
         scans: Vec::new(),
         unread: BTreeMap::new(),
         has_unstable_keys: false,
+        follows_updates: BTreeSet::new(),
         bounds: SnapshotBounds {
             low: Gid::ZERO,
             high: Gid::ZERO,

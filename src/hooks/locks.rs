@@ -140,6 +140,13 @@ unsafe extern "C" fn pgr_do_lock_row(
     before_old(rel, HeapRow { tid, command }, Use::lock(mode), policy)
 }
 
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_locks_ahead(rel: sys::Relation, keys_updated: bool) -> bool {
+    // SAFETY: the relation is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    boundary(|| rows::locks_ahead(rel, keys_updated))
+}
+
 fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> bool {
     let ask = || {
         Ok(ahead::before_old(rel, place, usage, policy)?

@@ -81,6 +81,12 @@ impl Drop for Context {
     }
 }
 
+/// Called when a transaction has ended, and so has no row locks.
+pub fn forget_row_locks() {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_locks_later_versions = false };
+}
+
 /* ---------------- values ---------------- */
 
 /// Hash of a value, by the extended hash function of its type.

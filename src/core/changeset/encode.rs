@@ -16,7 +16,7 @@ use super::schema::{self, SchemaStep};
 use super::sink::{Full, Sink, copy_from};
 use super::sink_writer::SinkWriter;
 use crate::bounds;
-use crate::ids::Oid;
+use crate::ids::{Gid, Oid};
 use crate::limits::{CHANGESET_BYTES_MAX, FRAGMENT_BYTES, FRAGMENT_PART_BYTES};
 use crate::row::tuple::{TupleBytes, bitmap_bytes};
 use crate::writeset::key::{BEFORE_FIRST, KEY_BLIND, KEY_FLAGS, KEY_READ, KEY_RELATION, Key, Keys};
@@ -697,6 +697,12 @@ impl<S: Sink> Builder<S> {
         self.coarsened += 1;
         self.recent = [None; RECENT_KEYS];
         Ok(())
+    }
+
+    /// Locks all rows of a relation by the keys of [`Builder::coarse`].
+    pub fn lock_all_rows(&mut self, relation: u32, lock_gid: Gid) {
+        let coarse = self.coarse.entry(relation).or_default();
+        coarse.locked.get_or_insert(lock_gid);
     }
 
     /// Replaces each key, after the last rollback. The keys go to `fresh`.

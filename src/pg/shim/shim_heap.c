@@ -435,6 +435,7 @@ pgr_shim_heap_multi_insert(Relation rel, TupleTableSlot **slots, int n,
 }
 
 bool		pgr_updates_exclusively = false;
+bool		pgr_locks_later_versions = false;
 
 static TM_Result
 update_row(Relation rel, ItemPointer old, HeapTuple tuple, CommandId cid, bool is_exclusive,

@@ -78,6 +78,13 @@ pub fn before_old(rel: Handle, place: HeapRow, usage: Use, policy: Policy) -> Re
     refuse(rel, policy)
 }
 
+/// Whether the heap may lock the later versions of a row whose updater has ended. They may have
+/// another key. The session would then be in the way of a commit that has that key's lock. Without
+/// these locks the heap still finds the last version, and calls [`before_old`] for it.
+pub fn locks_ahead(rel: Handle, keys_updated: bool) -> Result<bool> {
+    Ok(awaited(rel)?.is_none_or(|relation| !keys_updated && !relation.is_keyless()))
+}
+
 /// The outcome of [`before_old`] for a row that another member holds.
 pub(super) fn refuse(rel: Handle, policy: Policy) -> Result<bool> {
     if policy == Policy::Fail {

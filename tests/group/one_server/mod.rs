@@ -50,6 +50,7 @@ mod trips;
 mod two_phase;
 mod two_phase_slots;
 mod unique_values;
+mod waited_locks;
 mod whole_server;
 mod without_begin;
 

@@ -408,11 +408,17 @@ pgr_capture_delete(Relation rel, HeapTuple oldtup, bool moved)
 		pgr_do_capture_delete(rel, oldtup, moved);
 }
 
-/* A row lock was newly taken. */
+/*
+ * The transaction has locked later versions of a row that was updated.  So it may
+ * have a lock that is not captured yet.
+ */
+extern PGDLLIMPORT bool pgr_locks_later_versions;
+
+/* The transaction has a row lock, which the heap has just set if it "is_new". */
 static inline void
-pgr_capture_lock(Relation rel, HeapTuple tup, LockTupleMode mode)
+pgr_capture_lock(Relation rel, HeapTuple tup, LockTupleMode mode, bool is_new)
 {
-	if (unlikely(pgr_enabled))
+	if (unlikely(pgr_enabled) && (is_new || pgr_locks_later_versions))
 		pgr_do_capture_lock(rel, tup, mode);
 }
 
@@ -820,8 +826,8 @@ pgr_capture_notify(const char *channel, const char *payload)
 extern void pgr_notify_queue_full(int32 pid);
 
 /*
- * A listener has the snapshot with which it reads the queue: its output waits
- * until statements on all members see as much.  Raises nothing.
+ * A listener is about to get a notification: its output waits until statements
+ * on all members see as much as this one shows.  Raises nothing.
  */
 extern void pgr_do_before_notifying(void);
 
@@ -1114,6 +1120,18 @@ pgr_lock_row(Relation rel, const ItemPointerData *tid, CommandId cid,
 			 LockTupleMode mode, LockWaitPolicy policy)
 {
 	return !pgr_replicated() || pgr_do_lock_row(rel, tid, cid, mode, policy);
+}
+
+extern bool pgr_do_locks_ahead(Relation rel, bool keys_updated);
+
+/*
+ * An update has ended for which a row lock has waited.  May the heap lock the
+ * later versions before pgr_lock_row() was called for them?
+ */
+static inline bool
+pgr_locks_ahead(Relation rel, bool keys_updated)
+{
+	return !pgr_replicated() || pgr_do_locks_ahead(rel, keys_updated);
 }
 
 /* A row is about to be replaced by "newtup", or deleted if that is NULL. */
