@@ -1,5 +1,6 @@
 //! What SQL shows of group ids (`src/core/xact_log/README.md`).
 
+use super::snapshot_readers;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
 use crate::pg::{shmem, snapshots, transaction};
@@ -41,7 +42,8 @@ pub fn snapshot() -> Result<Vec<u64>> {
     snapshot
         .running
         .retain(|number| Some(*number) != rolled_back);
-    snapshot.xmin = snapshot.running.first().copied().unwrap_or(snapshot.xmax);
+    let xmin = snapshot.running.first().copied().unwrap_or(snapshot.xmax);
+    snapshot.xmin = snapshot_readers::reported(xmin)?;
     // As on one server, the transaction's own id counts only for xmin.
     snapshot
         .running

@@ -14,6 +14,7 @@ mod node;
 mod values;
 mod window;
 
+use super::group_xid;
 use super::locks::locker::{LOCKER, run};
 use super::locks::rows::{self, Policy};
 use crate::capture::relation::Relation;
@@ -94,7 +95,9 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
     extern "C" fn ended(query: Query) {
         remove(query);
     }
-    if !shmem::lock_state().serves_all() && rows::waits() && LOCKER.prefetches() {
+    let may_gain =
+        !shmem::lock_state().serves_all() || group_xid::is_on() && group_xid::opens_with_value()?;
+    if may_gain && rows::waits() && LOCKER.prefetches() {
         query.on_end(ended)?;
         let statement = Statement {
             query,
