@@ -37,13 +37,16 @@ pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
 /// `pg_current_snapshot()`: `xmin`, `xmax`, and the ids that are running.
 pub fn snapshot() -> Result<Vec<u64>> {
     let mut snapshot = LOG.snapshot(&snapshots::active())?;
+    let is_trusted = snapshot_readers::trusts(&snapshot)?;
     // Without fresh reads, a ROLLBACK does not wait for its message.
     let rolled_back = group_xid::rolled_back();
     snapshot
         .running
         .retain(|number| Some(*number) != rolled_back);
-    let xmin = snapshot.running.first().copied().unwrap_or(snapshot.xmax);
-    snapshot.xmin = snapshot_readers::reported(xmin)?;
+    snapshot.xmin = match is_trusted {
+        true => snapshot.running.first().copied().unwrap_or(snapshot.xmax),
+        false => LOG.head()?.floor.min(snapshot.xmin),
+    };
     // As on one server, the transaction's own id counts only for xmin.
     snapshot
         .running

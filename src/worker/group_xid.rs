@@ -83,8 +83,15 @@ pub fn opens_with_value() -> Result<bool> {
 /// Notes that the transaction writes. Returns whether it must get its id now, so that the snapshots
 /// of all members list it.
 fn is_due() -> Result<bool> {
-    let lacks_id = opened().is_none() && channel::phase() == Phase::Open && is_on();
-    Ok(lacks_id && early_xids::note_writer()?)
+    if channel::phase() != Phase::Open || !is_on() {
+        return Ok(false);
+    }
+    state::transaction(|t| {
+        if t.writes_under == 0 {
+            t.writes_under = shmem::lock_state().fencing_token();
+        }
+    });
+    Ok(opened().is_none() && early_xids::note_writer()?)
 }
 
 /// Called before a statement that may hold the locks of existing rows, so that it need not hold
@@ -99,8 +106,7 @@ pub fn before_write() -> Result<()> {
 /// Called after a change of a row, a message, or the statement of a schema change. Maintenance gets
 /// no id.
 pub fn after_write() -> Result<()> {
-    let has_written = opened().is_none()
-        && scope::current() == Scope::Open
+    let has_written = scope::current() == Scope::Open
         && (backend::is_client() || databases::is_extension_worker())
         && !transaction::in_vacuum()
         && captured::extent() == Extent::Changes;

@@ -327,7 +327,7 @@ fn draw_for_copy(oid: u32) -> Result<()> {
     if with_copy(|_, _| ()).is_none()
         || !guc::guesses(sys::PGR_GUESS_COPY_SERIAL)
         || LOCKER.has_prefetched_value(space)
-        || !LOCKER.is_away(space)
+        || !LOCKER.is_away(space) && !group_xid::opens_with_value()?
         || LOCKER.has_borrowed_value(space)
     {
         return Ok(());

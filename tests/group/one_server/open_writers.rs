@@ -1,10 +1,11 @@
 //! Readers of snapshots, and the views of sessions and locks, know of all open writers.
 
-use super::{connect, everywhere, fails, number, run, session, text, three, whole};
+use super::{Waiting, connect, everywhere, fails, number, run, session, text, three, whole};
 use crate::pgr_command::{all_servers, pgr};
 use crate::processes::{Stopped, processes};
+use local_group::server::wait_for;
 use postgres::Client;
-use support::TestGroup;
+use support::{TIMEOUT, TestGroup};
 
 const EVENTS: &str = "CREATE TABLE event (id bigserial PRIMARY KEY)";
 const ADD: &str = "INSERT INTO event DEFAULT VALUES";
@@ -66,6 +67,42 @@ fn the_first_reader_passes_no_writer_that_has_begun_before_it() {
     }
     assert_eq!(reader.0, Vec::from_iter(1..=10));
     group.assert_identical();
+}
+
+#[test]
+fn a_query_gets_one_xmin_for_all_its_rows() {
+    let rows = format!("{EVENTS}; INSERT INTO event SELECT generate_series(-20000, -1)");
+    let group = whole("writers-stable", 3, "", &rows);
+    let horizon = "pg_snapshot_xmin(pg_current_snapshot())::text";
+    let mut late = session(
+        &group,
+        2,
+        "SELECT pg_advisory_lock(1); BEGIN; INSERT INTO event VALUES (0)",
+    );
+    // The query stands still in its second row, until the late writer has gone.
+    let pauses = format!(
+        "SELECT set_config('test.count', count(DISTINCT x)::text, false) FROM (SELECT {horizon} AS x,
+        CASE WHEN id = -19999 THEN pg_advisory_xact_lock(1) END FROM event WHERE id < -19990) e"
+    );
+    let waiting = Waiting::begin(&group, group.client(3), &pauses);
+    run(&mut late, "ROLLBACK; SELECT pg_advisory_unlock(1)");
+    let mut reader = waiting.ends_with("00000");
+    assert_eq!(text(&mut reader, "current_setting('test.count')"), "1");
+
+    let parallel = "SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0; SET min_parallel_table_scan_size = 0";
+    for leader in ["on", "off"] {
+        group.execute(1, "SELECT pg_replication_end_early_xids()");
+        run(
+            &mut reader,
+            &format!("{parallel}; SET parallel_leader_participation = {leader}"),
+        );
+        let older = format!(
+            "SELECT count(*) FROM event WHERE xmin::text::int8 < {horizon}::int8 % 4294967296"
+        );
+        let count: i64 = reader.query_one(&older, &[]).expect(&older).get(0);
+        assert!([0, 20_000].contains(&count), "{count}");
+        assert_eq!(text(&mut reader, HAS_READERS), "true");
+    }
 }
 
 #[test]
@@ -208,13 +245,30 @@ fn the_views_omit_a_silent_member_only_when_its_writers_can_not_commit() {
         "SELECT count(*) FROM pg_locks WHERE relation = 'event'::regclass AND mode = 'RowExclusiveLock'",
     ] {
         group.await_online(3);
-        let (mut writer, mut job) = (open_writer(&group, 3), group.client(2));
-        assert_eq!(number(&mut job, writers), 1);
+        let (mut optimist, mut job) = (group.optimist(3), group.client(2));
+        run(&mut optimist, "BEGIN; INSERT INTO event VALUES (0)");
+        let mut drawer = session(&group, 3, "BEGIN; SELECT nextval('event_id_seq')");
+        let writer = open_writer(&group, 3);
+        assert_eq!(number(&mut job, writers), 2);
         let coordinator = processes(&group.servers[2], "replication coordinator")[0];
         let silent = Stopped::new(coordinator);
         assert_eq!(number(&mut job, writers), 0);
         drop(silent);
-        assert!(writer.batch_execute("COMMIT").is_err(), "{writers}");
+        let has_gone_on = || {
+            group
+                .client(3)
+                .batch_execute("SELECT nextval('event_id_seq')")
+                .ok()
+        };
+        wait_for(TIMEOUT, has_gone_on).expect("a new fencing token");
+        fails(
+            &mut drawer,
+            "INSERT INTO event VALUES (currval('event_id_seq')); COMMIT",
+            "40001",
+        );
+        for mut writer in [writer, optimist] {
+            assert!(writer.batch_execute("COMMIT").is_err(), "{writers}");
+        }
     }
     assert_eq!(
         number(&mut group.client(2), "SELECT count(*) FROM event"),

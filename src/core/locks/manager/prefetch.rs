@@ -434,7 +434,8 @@ impl<S: Server> Manager<S> {
             let epoch = self.directory.home(draw.sequence).epoch;
             let count = draw.count.min(bounds::PREFETCH_MAX.get() as u32);
             let values = (self.server).with_table(|t| t.stocks.draw(draw.sequence, epoch, count));
-            if values.count > 0 {
+            // With too few, the session refills the stock, and keeps its place meanwhile.
+            if values.count == count {
                 self.draw_order.leave(draw.sequence, owner);
             }
             self.homes.count_use(draw.sequence, owner, None);
