@@ -14,7 +14,6 @@ mod node;
 mod values;
 mod window;
 
-use super::group_xid;
 use super::locks::locker::{LOCKER, run};
 use super::locks::rows::{self, Policy};
 use crate::capture::relation::Relation;
@@ -95,9 +94,7 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
     extern "C" fn ended(query: Query) {
         remove(query);
     }
-    let may_gain =
-        !shmem::lock_state().serves_all() || group_xid::is_on() && group_xid::opens_with_value()?;
-    if may_gain && rows::waits() && LOCKER.prefetches() {
+    if !shmem::lock_state().serves_all() && rows::waits() && LOCKER.prefetches() {
         query.on_end(ended)?;
         let statement = Statement {
             query,
@@ -327,7 +324,7 @@ fn draw_for_copy(oid: u32) -> Result<()> {
     if with_copy(|_, _| ()).is_none()
         || !guc::guesses(sys::PGR_GUESS_COPY_SERIAL)
         || LOCKER.has_prefetched_value(space)
-        || !LOCKER.is_away(space) && !group_xid::opens_with_value()?
+        || !LOCKER.is_away(space)
         || LOCKER.has_borrowed_value(space)
     {
         return Ok(());

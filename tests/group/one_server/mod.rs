@@ -29,7 +29,6 @@ mod maintenance;
 mod net;
 mod old_snapshots;
 mod one_holder;
-mod open_writers;
 mod optimists;
 mod pace;
 mod pids;
