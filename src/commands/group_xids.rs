@@ -1,5 +1,6 @@
 //! What SQL shows of group ids (`src/core/xact_log/README.md`).
 
+use super::snapshot_readers;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
 use crate::pg::{shmem, snapshots, transaction};
@@ -36,12 +37,16 @@ pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
 /// `pg_current_snapshot()`: `xmin`, `xmax`, and the ids that are running.
 pub fn snapshot() -> Result<Vec<u64>> {
     let mut snapshot = LOG.snapshot(&snapshots::active())?;
+    let is_trusted = snapshot_readers::trusts(&snapshot)?;
     // Without fresh reads, a ROLLBACK does not wait for its message.
     let rolled_back = group_xid::rolled_back();
     snapshot
         .running
         .retain(|number| Some(*number) != rolled_back);
-    snapshot.xmin = snapshot.running.first().copied().unwrap_or(snapshot.xmax);
+    snapshot.xmin = match is_trusted {
+        true => snapshot.running.first().copied().unwrap_or(snapshot.xmax),
+        false => LOG.head()?.floor.min(snapshot.xmin),
+    };
     // As on one server, the transaction's own id counts only for xmin.
     snapshot
         .running

@@ -3,17 +3,20 @@
 use super::stat::{Rows, null, some};
 use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
+use crate::pg::guc::Reads;
+use crate::pg::xact_log::LOG;
 use crate::pg::{activity, elog, guc, shmem, sys};
 use crate::process::wait::Wait;
 use crate::process::{databases, membership, pids};
 use crate::worker::locks::ask;
-use crate::worker::roles;
+use crate::worker::{fresh, roles};
 use pgr_core::codec::Codec;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::key::{Lock, Mode, Owner};
 use pgr_core::locks::request::Question;
 use pgr_core::locks::survey::{Activity, Edge, Findings, Login, PREPARED_SLOT, Scope};
 use pgr_core::shmem::SlotNo;
+use pgr_core::xact_log::id;
 use std::cell::Cell;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -48,7 +51,14 @@ pub(super) fn survey(scope: Scope) -> Result<Option<Findings>> {
     let may_ask = shmem::try_shared().is_some()
         && group_locks::is_session()
         && shmem::lock_state().has_group();
-    Ok(may_ask.then(|| ask::survey(scope)).transpose()?.flatten())
+    // Jobs look for open writers in these two views.
+    let needs_all =
+        matches!(scope, Scope::Activity {} | Scope::Locks {}) && fresh::reads() != Reads::Eventual;
+    match (may_ask, needs_all) {
+        (false, _) => Ok(None),
+        (true, false) => ask::survey(scope),
+        (true, true) => ask::survey_all(scope),
+    }
 }
 
 fn tag(lock: Lock) -> Option<sys::LOCKTAG> {
@@ -220,14 +230,17 @@ pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> 
     if !is_shown || wanted.is_some_and(|pid| !pids::is_of_group(pid)) {
         return Ok(());
     }
+    // A writer that has no id yet can get no lower one.
+    let next_id = id::xid(LOG.head()?.last + 1);
     let findings = survey(Scope::Activity {})?.unwrap_or_default();
     let details = findings.details.iter();
     let mut known = HashMap::new();
     for (owner, detail) in details.filter(|(owner, _)| owner.member != shmem::group().me()) {
         let pid = shown_pid(&findings, *owner).filter(|pid| wanted.is_none_or(|one| one == *pid));
-        let (Some(pid), Some(session)) = (pid, Activity::decoded(detail)) else {
+        let (Some(pid), Some(mut session)) = (pid, Activity::decoded(detail)) else {
             continue;
         };
+        activity::name_writer(&mut session.columns, Some(next_id));
         let role = match known.entry((owner.member, session.role)) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {

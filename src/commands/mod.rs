@@ -11,6 +11,7 @@ pub mod remove_member;
 pub mod set_gcs;
 pub mod set_leader;
 pub mod slot_consumers;
+pub mod snapshot_readers;
 pub mod start_stop;
 pub mod stat;
 pub mod visit;

@@ -311,7 +311,10 @@ pub const EXPEL_TICKS: u32 = 30;
 pub const EXPEL_DOWN_TICKS: u32 = 10;
 /// A relation gets a new home at most once in so many ticks.
 pub const MOVE_TICKS: u64 = 20;
-/// A question about the sessions of all members waits so many ticks for answers.
+/// A home keeps a value for so many ticks for a session that has got its id, and is going to ask.
+pub const DRAW_TICKS: u32 = 5;
+/// A question about the sessions of all members waits so many ticks for answers, unless it needs
+/// them all.
 pub const SURVEY_TICKS: u32 = 10;
 
 /// The time for which a member waits until a lease of another one is over. Their clocks may differ

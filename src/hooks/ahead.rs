@@ -18,11 +18,10 @@ pub static mut pgr_trips: sys::PgrTrips = sys::PgrTrips {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_query_runs(query: &sys::QueryDesc, count: u64) {
-    // SAFETY: a query that runs has a plan.
-    let writes =
-        query.operation != sys::CMD_SELECT || unsafe { (*query.plannedstmt).hasModifyingCTE };
+    // An INSERT gets its id with its first value of a sequence, or else with its first row.
+    let changes_rows = matches!(query.operation, sys::CMD_UPDATE | sys::CMD_DELETE);
     boundary(|| {
-        if writes {
+        if changes_rows {
             group_xid::before_write()?;
         }
         ahead::query_runs(query, count)
@@ -31,7 +30,7 @@ extern "C" fn pgr_do_query_runs(query: &sys::QueryDesc, count: u64) {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_copy_runs(query: Query) {
-    boundary(|| group_xid::before_write().and_then(|()| ahead::copy_runs(query)));
+    boundary(|| ahead::copy_runs(query));
 }
 
 #[unsafe(no_mangle)]

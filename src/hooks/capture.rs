@@ -22,7 +22,7 @@ pub(super) fn capture(body: impl FnOnce() -> Result<()>) {
     });
 }
 
-/// Like [`capture`], for a write that may be the transaction's first, and no query's.
+/// Like [`capture`], for a write that may be the transaction's first.
 fn capture_write(body: impl FnOnce() -> Result<()>) {
     capture(body);
     boundary(group_xid::after_write);
@@ -59,7 +59,7 @@ unsafe extern "C" fn pgr_do_capture_multi_insert(
     // SAFETY: heap_multi_insert passes `ntuples` tuples, which stay in place during this call.
     let tuple = move |i: usize| unsafe { Tuple::from_raw(*tuples.add(i)) };
     boundary(|| worker::ahead::before_copied_rows(rel, (0..n).map(tuple)));
-    capture(|| {
+    capture_write(|| {
         // SAFETY: it passes as many slots.
         let slot = |i: usize| unsafe { Slot::from_raw(*slots.add(i)) };
         change::insert_many(rel, n, tuple, |i| heap::slot_tuple(slot(i)))

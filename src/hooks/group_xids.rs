@@ -1,7 +1,8 @@
 //! Transaction ids of the whole group; `postgres_r_xids.h` has the contracts.
 
-use crate::commands::group_xids;
+use crate::commands::{group_xids, snapshot_readers};
 use crate::pg::guard::{boundary, boundary_nofail};
+use crate::pg::sys;
 use crate::process::{answers, xact_log};
 use crate::worker::group_xid;
 use pgr_core::xact_log::id;
@@ -72,4 +73,16 @@ extern "C" fn pgr_is_group_xid(xid: u64) -> bool {
 #[unsafe(no_mangle)]
 extern "C" fn pgr_truncate_xact_log(oldest: u32) {
     boundary(|| xact_log::truncate(oldest));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_early_xids(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: the function is strict, and has one argument.
+    let database = unsafe { (*call).args.as_slice(1)[0].value } as u32;
+    boundary(|| snapshot_readers::has_readers(database)).into()
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pg_replication_end_early_xids(_call: sys::FunctionCallInfo) -> sys::Datum {
+    boundary(|| snapshot_readers::end().map(|()| 0))
 }

@@ -1,12 +1,8 @@
-//! Looks at what queries do with transaction ids and with `ctid`, by `planner_hook`.
+//! Looks at what queries do with `ctid`, by `planner_hook`.
 
 use crate::pg::guard::boundary;
 use crate::pg::sys;
-use crate::worker::{ctids, xids};
-
-/// The session has had its warning.
-#[unsafe(no_mangle)]
-pub static mut pgr_knows_of_xids: bool = false;
+use crate::worker::ctids;
 
 /// The session has had its warning about ranges of `ctid`.
 #[unsafe(no_mangle)]
@@ -16,13 +12,6 @@ pub static mut pgr_knows_of_ctids: bool = false;
 pub fn install() {
     // SAFETY: the hook is not set yet. Libraries that are loaded later call the previous hook.
     unsafe { sys::pgr_shim_watch_xids() };
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_plans_horizon() {
-    boundary(xids::warn_of_horizon);
-    // SAFETY: a variable of this process.
-    unsafe { pgr_knows_of_xids = true };
 }
 
 #[unsafe(no_mangle)]

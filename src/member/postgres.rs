@@ -20,6 +20,8 @@ use pgr_core::shmem::exports::Export;
 use pgr_core::shmem::part::ProcessKind;
 use pgr_core::shmem::stamps::Stamps;
 use pgr_core::shmem::{ProcSlot, Shared, SlotNo, clock};
+use pgr_core::xact_log::id;
+use pgr_core::xact_log::orphans::Hold;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -214,6 +216,11 @@ impl Server for Postgres {
         failover::reading(role, lsn).map(|reading| reading.encoded())
     }
 
+    fn has_late_writer(&self, database: u32) -> bool {
+        let mark = u64::from(database) + 1;
+        (self.0.slots().iter()).any(|slot| slot.writes_late_in.load(Ordering::SeqCst) == mark)
+    }
+
     fn consumers(&self) -> Vec<(u32, Vec<u8>)> {
         let processes = self.processes();
         let used = slots::all().into_iter().filter(failover::is_used);
@@ -237,10 +244,18 @@ impl Server for Postgres {
 
     fn activity(&self) -> Vec<(u32, Activity)> {
         let describe = |(slot, _)| {
-            let (database, columns) = match activity::of(slot) {
+            let (database, mut columns) = match activity::of(slot) {
                 Ok(found) => found.filter(|(database, _)| databases::is_replicated(*database))?,
                 Err(error) => return Some(Err(error)),
             };
+            match Hold::from_bits(self.0.slot(SlotNo(slot)).group_xid.load(Ordering::SeqCst)) {
+                Hold::Exactly(number) => activity::name_writer(&mut columns, Some(id::xid(number))),
+                // The member that asks names the others, unless it has the previous release.
+                _ if shmem::group().may_have_previous_release() => {
+                    activity::name_writer(&mut columns, None);
+                }
+                _ => {}
+            }
             let (database, role) = (databases::number(database), self.role(slot));
             Some(Ok((
                 slot,

@@ -112,7 +112,17 @@ struct Function {
 }
 
 /// All but `postgres_r_test_guard`, which only tests call.
-const FUNCTIONS: [Function; 21] = [
+const FUNCTIONS: [Function; 23] = [
+    Function {
+        name: "pg_stat_get_replication_early_xids",
+        arguments: "oid",
+        rest: "RETURNS bool STRICT VOLATILE PARALLEL RESTRICTED",
+    },
+    Function {
+        name: "pg_replication_end_early_xids",
+        arguments: "",
+        rest: "RETURNS void STRICT VOLATILE",
+    },
     Function {
         name: "pg_stat_get_replication_versions",
         arguments: "",

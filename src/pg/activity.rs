@@ -31,6 +31,17 @@ pub fn of(slot: u32) -> Result<Option<(u32, Columns)>> {
     Ok((database != 0).then(|| (database, (0..).zip(texts).filter_map(column).collect())))
 }
 
+/// Sets the `backend_xid` of a writer, unless it has one. Without an `xid`, it gets a null.
+pub fn name_writer(columns: &mut Columns, xid: Option<u32>) {
+    let unnamed = (sys::PGR_ACTIVITY_XID as u8, b"0".to_vec());
+    if let Some(at) = columns.iter().position(|column| *column == unnamed) {
+        match xid {
+            Some(xid) => columns[at].1 = xid.to_string().into_bytes(),
+            None => drop(columns.remove(at)),
+        }
+    }
+}
+
 /// Frees what [`of`] has seen.
 pub fn forget() {
     // SAFETY: raises nothing.

@@ -544,9 +544,13 @@ pub fn recovery_target_gid() -> Option<Gid> {
     parse_gid(&unsafe { text(sys::recovery_target_gid) }).flatten()
 }
 
-/// `replication_early_xids`.
+/// Whether the session has the former setting `replication_early_xids` turned on.
 #[must_use]
-pub fn has_early_xids() -> bool {
-    // SAFETY: a setting, which only this process's main thread writes.
-    unsafe { sys::replication_early_xids }
+pub fn stores_early_xids() -> bool {
+    let mut is_on = false;
+    // SAFETY: a setting, which only this process's main thread writes; a C string, or null.
+    unsafe {
+        let stored = sys::replication_early_xids;
+        !stored.is_null() && sys::parse_bool(stored, &raw mut is_on) && is_on
+    }
 }

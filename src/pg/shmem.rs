@@ -48,6 +48,8 @@ pub struct Server {
     /// 1 if indexes may have other OIDs on other members. Set by the first helper. Reset by the
     /// process that completes an upgrade, and by the helper that gets the OIDs from there.
     pub has_unsettled_indexes: AtomicU32,
+    /// Rises after each change of the readers of a database.
+    pub readers_version: AtomicU64,
     /// 1 if the replicated databases may lack views or functions of this release.
     pub lacks_catalogs: AtomicU32,
     /// 1 while the process runs that completes an upgrade.

@@ -10,6 +10,7 @@ use pgr_core::xact_log::id::Number;
 use pgr_core::xact_log::log::GidCommit;
 use pgr_core::xact_log::message::Message;
 use std::cell::Cell;
+use std::sync::atomic::Ordering::SeqCst;
 
 /// What a commit does to the log.
 enum Change {
@@ -48,7 +49,12 @@ pub fn before_commit() -> Result<()> {
     };
     match message {
         Message::Count {} => assign(LOG.count(turn, State::Committed(xid))?),
-        Message::Open {} => {
+        Message::Readers { database, step } => {
+            LOG.step_readers(database, step, gid)?;
+            shmem::server().readers_version.fetch_add(1, SeqCst);
+            Ok(())
+        }
+        Message::Open {} | Message::OpenToDraw { .. } => {
             LOG.count(turn, State::Open(origin))?;
             wait::notify(Topic::GroupIds);
             Ok(())

@@ -5,17 +5,18 @@
 //! number, or else a message that ends it.
 
 use super::state;
-use super::{barrier, detached, errors, fresh, trips};
+use super::{barrier, detached, early_xids, errors, fresh, trips};
 use crate::capture::scope::{self, Scope};
 use crate::capture::transaction::{self as captured, Extent, Pending};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
-use crate::pg::{backend, elog, guc, shmem, sys, transaction};
+use crate::pg::{backend, databases, elog, shmem, sys, transaction};
 use crate::process::wait::{RequiredState, Wait};
 use crate::process::{channel, membership};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::header::FLAG_GROUP_XID;
 use pgr_core::codec::Codec;
+use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::trips::Purpose;
 use pgr_core::xact_log::entry::State;
@@ -73,47 +74,104 @@ pub fn number() -> Result<Number> {
     }
 }
 
-/// Called before a statement that changes rows. With `replication_early_xids`, the snapshots of all
-/// members list the transaction from now on.
+/// Whether the transaction would get its id with a value of a sequence. Its statement should then
+/// draw all its values at once, even at their home, or the next in line would get some between.
+pub fn opens_with_value() -> Result<bool> {
+    Ok(opened().is_none() && early_xids::are_on()?)
+}
+
+/// Notes that the transaction writes. Returns whether it must get its id now, so that the snapshots
+/// of all members list it.
+fn is_due() -> Result<bool> {
+    if channel::phase() != Phase::Open || !is_on() {
+        return Ok(false);
+    }
+    state::transaction(|t| {
+        if t.writes_under == 0 {
+            t.writes_under = shmem::lock_state().fencing_token();
+        }
+    });
+    Ok(opened().is_none() && early_xids::note_writer()?)
+}
+
+/// Called before a statement that may hold the locks of existing rows, so that it need not hold
+/// them while it gets its id. It may change only local tables, which needs no majority.
 pub fn before_write() -> Result<()> {
-    let is_due = guc::has_early_xids()
-        && opened().is_none()
-        && channel::phase() == Phase::Open
-        && is_on()
-        && shmem::group().is_online();
-    match is_due {
+    match is_due()? && shmem::group().is_online() {
         true => number().map(drop),
         false => Ok(()),
     }
 }
 
-/// The same for writes that no query makes: a large object's, a message, and a schema change
-/// when its statement has ended. Maintenance gets no id.
+/// Called after a change of a row, a message, or the statement of a schema change. Maintenance gets
+/// no id.
 pub fn after_write() -> Result<()> {
-    let is_due = guc::has_early_xids()
-        && scope::current() == Scope::Open
-        && backend::is_client()
+    let has_written = scope::current() == Scope::Open
+        && (backend::is_client() || databases::is_extension_worker())
         && !transaction::in_vacuum()
         && captured::extent() == Extent::Changes;
-    match is_due {
-        true => before_write(),
+    match has_written && is_due()? && shmem::group().is_open() {
+        true => number().map(drop),
         false => Ok(()),
     }
 }
 
+/// Runs `draw`, which asks the home of a sequence for values. If the transaction gets its id for
+/// that, the session is in line there, and `draw` gets the GID that the home must show first.
+pub fn drawing<T>(sequence: u32, draw: impl FnOnce(Option<Gid>) -> Result<T>) -> Result<T> {
+    if shmem::group().may_have_previous_release() {
+        return before_write().and_then(|()| draw(None));
+    }
+    if !(is_due()? && shmem::group().is_online()) {
+        return draw(None);
+    }
+    let opening = Opening::order(&Message::OpenToDraw {
+        database: membership::number(),
+        sequence,
+        slot: shmem::my_slot().0,
+    })?;
+    // Others wait behind this session, so it does not wait for its member's helpers first.
+    let drawn = draw(Some(opening.gid))?;
+    opening.finish().map(|_| drawn)
+}
+
 fn open() -> Result<Number> {
-    transaction::xid()?;
-    channel::attach(false);
-    let (since, after) = (Instant::now(), LOG.head()?.last);
-    hold(Hold::Above(after));
-    let gid = send(&Message::Open {})?.await_order(sys::WAIT_EVENT_REPLICATION_VERDICT)?;
-    let gid = gid.ok_or_else(errors::closed)?;
+    Opening::order(&Message::Open {})?.finish()
+}
+
+/// A number that the group has ordered for the transaction.
+struct Opening {
+    gid: Gid,
+    /// The number is above this one.
+    after: Number,
+}
+
+impl Opening {
+    fn order(message: &Message) -> Result<Opening> {
+        transaction::xid()?;
+        channel::attach(false);
+        let after = LOG.head()?.last;
+        hold(Hold::Above(after));
+        let gid = order(message)?;
+        Ok(Opening { gid, after })
+    }
+
+    fn finish(self) -> Result<Number> {
+        barrier::await_visible(self.gid)?;
+        let number = LOG.counted_at(shmem::group().id(), self.gid, self.after)?;
+        let number = number.ok_or_else(errors::closed)?;
+        hold(Hold::Exactly(number));
+        early_xids::forget_writer();
+        Ok(number)
+    }
+}
+
+/// Sends a message like [`send`], and waits for its GID.
+pub fn order(message: &Message) -> Result<Gid> {
+    let since = Instant::now();
+    let gid = send(message)?.await_order(sys::WAIT_EVENT_REPLICATION_VERDICT)?;
     trips::note(Purpose::Commit, 1, since);
-    barrier::await_visible(gid)?;
-    let number = LOG.counted_at(shmem::group().id(), gid, after)?;
-    let number = number.ok_or_else(errors::closed)?;
-    hold(Hold::Exactly(number));
-    Ok(number)
+    gid.ok_or_else(errors::closed)
 }
 
 /// Sends a message that belongs to no changeset of a transaction.
@@ -213,6 +271,7 @@ pub fn ended() {
     if number != Hold::Nothing {
         hold(Hold::Nothing);
     }
+    early_xids::forget_writer();
 }
 
 /// Waits until no new snapshot on any member lists the transaction as running. This waits for no

@@ -10,6 +10,7 @@ pub mod consistency;
 pub mod ctids;
 pub mod detached;
 pub mod durability;
+pub mod early_xids;
 pub mod errors;
 pub mod foreign;
 pub mod fragments;
@@ -33,7 +34,6 @@ pub mod trips;
 pub mod two_phase;
 pub mod unlogged;
 pub mod victim;
-pub mod xids;
 
 /// Called when a transaction has ended at all levels.
 pub fn ended() {

@@ -4,7 +4,7 @@ use super::detached::{self, Sent};
 use super::locks::locker::{LOCKER, run};
 use super::locks::session;
 use super::state;
-use super::{barrier, consistency, errors, fresh, outcome, outgoing, trips};
+use super::{barrier, consistency, errors, fresh, group_xid, outcome, outgoing, trips};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{PgError, Result};
@@ -72,6 +72,7 @@ pub fn nextval(rel: Handle) -> Result<i64> {
     if let Some(value) = from_home(rel)? {
         return Ok(value);
     }
+    group_xid::before_write()?;
     loop {
         if let Some(value) = with_ranges(|ranges| ranges.next(name(membership::number(), oid))) {
             taken(oid);
@@ -139,9 +140,17 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
         return Ok(None);
     }
     channel::attach(false);
-    let (space, mut after, mut was_ended) = (Space(oid, membership::number()), Gid::ZERO, false);
+    group_xid::drawing(oid, |in_line| draw(rel, rule, in_line))
+}
+
+/// `in_line` is the GID by which the session is in line at the home, if it is.
+fn draw(rel: Handle, rule: Rule, in_line: Option<Gid>) -> Result<Option<i64>> {
+    let oid = relation::oid(rel);
+    let space = Space(oid, membership::number());
+    let (mut after, mut was_ended) = (in_line.unwrap_or_default(), false);
     loop {
-        match run(LOCKER.draw(space, after, || is_far_from_end(rel, rule)))? {
+        let is_far = || is_far_from_end(rel, rule);
+        match run(LOCKER.draw(space, after, in_line.is_some(), is_far))? {
             Drawn::Value(value) => {
                 taken(oid);
                 return Ok(Some(value));

@@ -68,6 +68,8 @@ pub(super) struct Transaction {
     /// The number that it has opened or asked for. Other processes read a copy of this in the
     /// process's slot in shared memory.
     pub number: Hold,
+    /// The fencing token of its member at its first write; 0 before that.
+    pub writes_under: u64,
     /// Whether the group may commit it, whatever this process does.
     pub is_sent: bool,
     /// Whether the group has ordered the commit that closes its number.
@@ -87,6 +89,7 @@ pub(super) struct Transaction {
 impl Transaction {
     const NEW: Transaction = Transaction {
         number: Hold::Nothing,
+        writes_under: 0,
         is_sent: false,
         is_decided: false,
         doomed: 0,

@@ -438,7 +438,8 @@ fn refuses_index_oids(group: &TestGroup) {
 }
 
 /// The settings that have gone since the last release, with a step in `CHANGELOG.md`.
-const RETIRED: [&str; 7] = [
+const RETIRED: [&str; 8] = [
+    "setting replication_early_xids bool user",
     "setting replication_enable_proxy_commit bool sighup",
     "setting replication_group_xids bool superuser",
     "setting replication_insecure_network bool postmaster",

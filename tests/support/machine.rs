@@ -214,6 +214,10 @@ impl Server for Machine {
         Vec::new()
     }
 
+    fn has_late_writer(&self, _: u32) -> bool {
+        false
+    }
+
     fn weak_locks(&self) -> Vec<(u32, Lock)> {
         Vec::new()
     }

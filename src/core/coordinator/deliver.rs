@@ -20,9 +20,11 @@ use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::locks::enclosed::Decision;
+use crate::locks::key::{Owner, Space};
 use crate::past::verdicts;
 use crate::writeset::database::{DATABASES, concerns_logins};
 use crate::writeset::read_set::searched;
+use crate::xact_log::message::Message as AboutIds;
 use bytes::Bytes;
 
 impl Coordinator {
@@ -337,6 +339,7 @@ impl Coordinator {
             // The transaction of a hold goes on, and keeps its locks.
             let claim = claim.filter(|_| !matches!(step, Some(PinStep::Hold { .. })));
             out.push(Effect::Passed { gid, origin, claim });
+            out.extend(detached.then(|| will_draw(&changeset)).flatten());
         }
         if origin == self.config.me {
             self.passive.last_own = gid;
@@ -546,4 +549,20 @@ fn is_contended(changeset: &Changeset, ruling: &Ruling) -> bool {
         return true;
     };
     (changeset.keys().next()).is_some_and(|first| accepted.depends_on > first.lock_gid)
+}
+
+fn will_draw(changeset: &Changeset<'_>) -> Option<Effect> {
+    let AboutIds::OpenToDraw {
+        database,
+        sequence,
+        slot,
+    } = AboutIds::of(changeset)?
+    else {
+        return None;
+    };
+    let member = changeset.header().origin;
+    Some(Effect::WillDraw(
+        Owner { member, slot },
+        Space(sequence, database),
+    ))
 }

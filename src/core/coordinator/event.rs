@@ -11,6 +11,7 @@ use crate::gcs::{self, Chunks, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
 use crate::locks::directory::{Claim, Directory, Order};
+use crate::locks::key::{Owner, Space};
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::footprint::{Access, Footprint};
 use crate::writeset::read_set::Detail;
@@ -364,6 +365,8 @@ pub enum Effect {
         /// What it says about its locks.
         claim: Option<Claim>,
     },
+    /// A session has got its id, and asks for a value of this sequence next.
+    WillDraw(Owner, Space),
     /// A message that has enclosed locks was delivered. If its changeset has passed,
     /// [`Effect::Passed`] has come before.
     Enclosed {

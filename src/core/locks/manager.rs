@@ -3,6 +3,7 @@
 
 mod audit;
 mod borrowing;
+mod draw_order;
 mod enclosed;
 mod fencing_token;
 mod granting;
@@ -121,6 +122,7 @@ pub struct Manager<S> {
     home: Home,
     remote_locks: RemoteLocks,
     granting: granting::State,
+    draw_order: draw_order::State,
     enclosed: enclosed::State,
     prefetch: prefetch::State,
     refusals: refusals::State,
@@ -155,6 +157,7 @@ impl<S: Server> Manager<S> {
             home: Home::new(me),
             remote_locks: RemoteLocks::new(me),
             granting: granting::State::default(),
+            draw_order: Default::default(),
             enclosed: enclosed::State::default(),
             prefetch: prefetch::State::default(),
             refusals: refusals::State::default(),
@@ -215,6 +218,7 @@ impl<S: Server> Manager<S> {
             || self.owes_listeners()
             || self.granting.awaits_apply()
             || self.prefetch.awaits_apply()
+            || self.surveys.awaits_apply()
     }
 
     /// Whether [`Manager::drain`] has another slice of work at once.
@@ -326,10 +330,7 @@ impl<S: Server> Manager<S> {
             Message::Notice { ticket } => self.noticed(from, ticket),
             Message::Noted { ticket } => self.noted(from, ticket),
             Message::Search { ticket } => self.search(from, ticket),
-            Message::Survey { id, scope } => {
-                let findings = self.findings(scope);
-                self.send(from, Message::Findings { id, findings });
-            }
+            Message::Survey { id, scope } => self.surveyed(from, id, scope),
             Message::Findings { id, findings } => self.found(from, id, findings),
             Message::Signal { pid, terminates } => {
                 self.out.push(Output::Signal { pid, terminates })
@@ -376,7 +377,7 @@ impl<S: Server> Manager<S> {
                 );
             }
             self.grant();
-            if self.own.is_empty() {
+            if !std::mem::take(&mut self.draw_order.has_moved) && self.own.is_empty() {
                 return;
             }
         }

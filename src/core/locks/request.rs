@@ -165,6 +165,8 @@ pub enum Question {
     Survey {
         /// What about them.
         scope: Scope,
+        /// Whether it waits for each member until that has lost its fencing token.
+        needs_all: bool,
     },
     /// Looks for a deadlock of the question with the same number, which stays open. The number may
     /// also be the start of a wait in PostgreSQL's lock manager.
@@ -224,7 +226,7 @@ variants!(Question {
     4 => Next { space, after, fetches },
     5 => Flush {},
     6 => Spread { gid },
-    7 => Survey { scope },
+    7 => Survey { scope, needs_all },
     8 => Search {},
     9 => Signal { member, pid, terminates },
     12 => Delegate { job },

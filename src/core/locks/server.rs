@@ -71,6 +71,8 @@ pub trait Server {
     fn reading(&self, role: u32, lsn: u64) -> Option<Vec<u8>>;
     /// The slots whose sessions use a replication slot, with the name of that.
     fn consumers(&self) -> Vec<(u32, Vec<u8>)>;
+    /// Whether a transaction in the database with this number writes without an id.
+    fn has_late_writer(&self, database: u32) -> bool;
     /// The snapshots that processes of this member hold for other transactions to import.
     fn exports(&self) -> Vec<Exported>;
 }

@@ -32,6 +32,14 @@ pub enum Scope {
     },
     /// The names of the replication slots that sessions use.
     Consumers {},
+    /// The members that may have writers without an id (`xact_log/readers.rs`). Each of them has a
+    /// detail, also one that does not answer. The previous release lacks this.
+    LateWriters {
+        /// The number of their database.
+        database: u32,
+        /// A member answers when it shows this GID.
+        after: Gid,
+    },
 }
 
 variants!(Scope {
@@ -42,6 +50,7 @@ variants!(Scope {
     4 => Job { owner },
     5 => Lsn { role, lsn },
     6 => Consumers {},
+    7 => LateWriters { database, after },
 });
 
 /// The role of a session.

@@ -11,8 +11,8 @@ pub struct Retired {
     pub name: &'static str,
     /// The value that this release behaves as, if there is one.
     pub value: Option<&'static CStr>,
-    /// Whether every other value has had the same effect.
-    was_idle: bool,
+    /// Whether this release honours every value.
+    takes_any: bool,
     /// Whether a database or a role could have it, so that dumps may set it.
     pub is_in_dumps: bool,
     /// What holds now.
@@ -29,7 +29,7 @@ impl Retired {
             other => other.to_owned(),
         };
         let is_same = |value: &CStr| plain(&value.to_string_lossy()) == plain(given);
-        self.was_idle || self.value.is_some_and(is_same)
+        self.takes_any || self.value.is_some_and(is_same)
     }
 }
 
@@ -37,15 +37,21 @@ const fn retired(name: &'static str, value: &'static CStr, hint: &'static CStr) 
     Retired {
         name,
         value: Some(value),
-        was_idle: false,
+        takes_any: false,
         is_in_dumps: false,
         hint,
     }
 }
 
-const ALL: [Retired; 7] = [
+const ALL: [Retired; 8] = [
+    // A session that has it turned on gets its id early, as if its database had a reader.
     Retired {
-        was_idle: true,
+        value: None,
+        takes_any: true,
+        ..retired("replication_early_xids", c"", c"")
+    },
+    Retired {
+        takes_any: true,
         ..retired("replication_enable_proxy_commit", c"on", c"")
     },
     Retired {
@@ -57,7 +63,7 @@ const ALL: [Retired; 7] = [
         )
     },
     Retired {
-        was_idle: true,
+        takes_any: true,
         ..retired("replication_insecure_network", c"off", c"")
     },
     retired(

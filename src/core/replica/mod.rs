@@ -200,6 +200,7 @@ impl<S: Server> Replica<S> {
                     .confirmed(matches!(outcome, Outcome::BarrierReached { .. }));
             }
             Core::Passed { gid, origin, claim } => return self.passed(gid, origin, claim),
+            Core::WillDraw(owner, sequence) => return self.locks.will_draw(owner, sequence),
             Core::Enclosed { id, has_passed } => return self.locks.end_enclosed(id, has_passed),
             Core::Notice(notice) => return self.notice(notice),
             Core::Late(who) => Effect::Late(who),

@@ -131,6 +131,11 @@ pub struct ProcSlot {
     pub takeover: TakeoverMark,
     /// The [`Hold`](crate::xact_log::orphans::Hold) of its transaction. Written by the process.
     pub group_xid: AtomicU64,
+    /// One more than the number of its database, while its transaction is a
+    /// [late writer](crate::xact_log::readers); else 0. Written by the process.
+    pub writes_late_in: AtomicU64,
+    /// Which `xmin` the snapshot of its query reports. Written by it and by its parallel workers.
+    pub xmin_decision: AtomicU64,
     /// 1 while its transaction has the snapshot of another member. Written by the process.
     pub has_remote_snapshot: AtomicU32,
     /// The [`Upkeep`](crate::shmem::part::Upkeep) that the process runs. Written by the process.

@@ -3,6 +3,7 @@
 
 use super::entry::{self, BACK_MAX, Entry, State};
 use super::id::Number;
+use super::readers::{Readers, Step};
 use crate::ids::{Gid, GroupId, MemberId};
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -10,6 +11,7 @@ use std::ops::Range;
 /// Where the parts begin among the words.
 const HEAD: u64 = 0;
 const FLOOR: u64 = 2;
+const READERS: u64 = 1 << 59;
 const ENTRIES: u64 = 1 << 60;
 const NUMBERS: u64 = 1 << 61;
 /// Entries that are read at once.
@@ -327,6 +329,20 @@ impl<S: Store> Log<S> {
         let mut word = [0];
         self.0.read(NUMBERS + xid, &mut word)?;
         Ok(Some(word[0]).filter(|number| *number != 0))
+    }
+
+    /// The readers of the database with this number.
+    pub fn readers(&self, database: u32) -> Result<Readers, S::Error> {
+        let mut word = [0];
+        self.0.read(READERS + u64::from(database), &mut word)?;
+        Ok(Readers::from_word(word[0]))
+    }
+
+    /// Carries out a step for them, at its turn.
+    pub fn step_readers(&self, database: u32, step: Step, gid: Gid) -> Result<(), S::Error> {
+        let readers = self.readers(database)?.after(step, gid, self.head()?.last);
+        (self.0).write(READERS + u64::from(database), &[readers.to_word()]);
+        Ok(())
     }
 
     /// A number whose opener `is_past` and whose successor's is not, or the one before the floor.

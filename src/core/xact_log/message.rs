@@ -1,6 +1,7 @@
 //! What changesets say about group ids.
 
 use super::id::Number;
+use super::readers::Step;
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::FLAG_GROUP_XID;
 use crate::changeset::{Key, LockMode};
@@ -34,6 +35,23 @@ pub enum Message {
         /// Their numbers.
         numbers: Vec<Number>,
     },
+    /// Like `Open`, for a transaction that asks for a value of a sequence next. Its home serves
+    /// such transactions in the order of their numbers. The previous release lacks this.
+    OpenToDraw {
+        /// The number of the database.
+        database: u32,
+        /// The OID of the sequence.
+        sequence: u32,
+        /// The slot of the session.
+        slot: u32,
+    },
+    /// The readers of a database change. The previous release lacks this.
+    Readers {
+        /// The number of the database.
+        database: u32,
+        /// The change.
+        step: Step,
+    },
 }
 
 variants!(Message {
@@ -41,6 +59,8 @@ variants!(Message {
     2 => Open {},
     3 => Own { number },
     4 => End { commits, numbers },
+    5 => OpenToDraw { database, sequence, slot },
+    6 => Readers { database, step },
 });
 
 impl Message {

@@ -7,5 +7,6 @@ pub mod in_memory;
 pub mod log;
 pub mod message;
 pub mod orphans;
+pub mod readers;
 #[cfg(test)]
 mod tests;

@@ -19,7 +19,7 @@
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
-/* The function's columns.  XIDs and the leader of a parallel group mean nothing elsewhere. */
+/* The function's columns.  A member's XIDs and the leader of a parallel group mean nothing elsewhere. */
 enum
 {
 	DATABASE, PID, ROLE, APPLICATION, STATE, QUERY, WAIT_EVENT_TYPE, WAIT_EVENT, XACT_START,
@@ -30,6 +30,7 @@ enum
 };
 
 StaticAssertDecl(COLUMNS == PGR_ACTIVITY_COLUMNS, "all columns are listed");
+StaticAssertDecl(BACKEND_XID == PGR_ACTIVITY_XID, "the library knows this column");
 
 static const char *const states[] = {
 	[STATE_UNDEFINED] = NULL,
@@ -106,6 +107,8 @@ describe(uint32 slot, const char **columns)
 	columns[QUERY_START] = time_text(status->st_activity_start_timestamp);
 	columns[BACKEND_START] = time_text(status->st_proc_start_timestamp);
 	columns[STATE_CHANGE] = time_text(status->st_state_start_timestamp);
+	if (TransactionIdIsValid(GetPGProcByNumber(slot)->xid))
+		columns[BACKEND_XID] = "0";
 	columns[BACKEND_TYPE] = GetBackendTypeDesc(B_BACKEND);
 	if (status->st_query_id != 0)
 		columns[QUERY_ID] = psprintf(INT64_FORMAT, status->st_query_id);
@@ -140,7 +143,10 @@ add(ReturnSetInfo *result, const char **columns, Oid database, int pid, Oid role
 	if (!has_privs_of_role(GetUserId(), ROLE_PG_READ_ALL_STATS) &&
 		!has_privs_of_role(GetUserId(), role))
 	{
+		const char *xid = columns[BACKEND_XID];
+
 		memset(&columns[STATE], 0, (COLUMNS - STATE) * sizeof(*columns));
+		columns[BACKEND_XID] = xid;
 		columns[QUERY] = "<insufficient privilege>";
 	}
 	else if (columns[QUERY] != NULL)

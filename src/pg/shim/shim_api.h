@@ -937,6 +937,8 @@ extern void pgr_shim_dies_on_sigterm(bool dies);
 
 /* shim_activity.c */
 #define PGR_ACTIVITY_COLUMNS 31
+/* The column backend_xid.  A writer has "0" there, until the library sets it. */
+#define PGR_ACTIVITY_XID 15
 
 extern int	pgr_shim_activity(uint32 slot, const char **columns, Oid *out, ErrorData **edata);
 extern void pgr_shim_forget_activity(void);

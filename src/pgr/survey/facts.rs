@@ -22,7 +22,8 @@ const SERVER: &str = "SELECT to_regproc('postgres_r_version') IS NOT NULL,
         nullif(current_setting('pgr.machine', true), ''),
         substring(current_setting('server_version') FROM '^[0-9.]+'),
         to_regproc('pg_stat_get_replication_versions') IS NOT NULL,
-        NOT EXISTS (SELECT FROM pg_shdepend WHERE (refclassid, deptype) = ('pg_database'::regclass, 'w'))
+        NOT EXISTS (SELECT FROM pg_shdepend WHERE (refclassid, deptype) = ('pg_database'::regclass, 'w')),
+        to_regproc('pg_stat_get_replication_early_xids') IS NOT NULL
     FROM pg_stat_archiver";
 
 /// Data of stock PostgreSQL lacks the function until an upgrade has completed its catalogs.
@@ -35,6 +36,9 @@ const SLOTS: &str = "SELECT slot_name, invalidation_reason IS NOT NULL, NOT acti
     FROM pg_replication_slots WHERE NOT temporary ORDER BY 1";
 
 const FAILOVER_SLOTS: &str = "SELECT slot_name, state FROM pg_stat_get_replication_failover_slots() WHERE state <> 'ready' ORDER BY 1";
+
+const EARLY_XIDS: &str =
+    "SELECT datname FROM pg_database WHERE pg_stat_get_replication_early_xids(oid)";
 
 const ABSENCE: &str = "SELECT max_absence_seconds FROM pg_stat_get_replication_log()";
 
@@ -67,6 +71,8 @@ pub struct Facts {
     pub is_full: bool,
     /// Whether the group has been upgraded, and does not replicate new databases.
     pub keeps_new_databases: bool,
+    /// The databases whose writers get their ids early.
+    pub early_xids: Vec<String>,
     /// The node of Kubernetes on which it runs.
     pub machine: Option<String>,
     /// By how many seconds the time of the last commit is ahead of its clock.
@@ -159,10 +165,15 @@ impl Facts {
         let release = row.is_true(0).then(|| server.query_one(RELEASE));
         let absence = row.is_true(5).then(|| server.query_opt(ABSENCE));
         let lead = row.is_true(6).then(|| server.query_opt(COMMIT_LEAD));
+        let early = row
+            .is_true(11)
+            .then(|| server.query(EARLY_XIDS))
+            .transpose()?;
         let backlog = Backlog::ask(server)?;
         server.hide_other_members()?;
         Ok(Facts {
             backlog,
+            early_xids: Vec::from_iter(early.iter().flatten().map(|row| row.text(0).into())),
             secrets: Secrets::ask(server)?,
             is_full: server.query_one(IS_FULL)?.is_true(0),
             keeps_new_databases: report.state == "online" && row.is_true(9) && row.is_true(10),

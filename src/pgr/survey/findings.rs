@@ -63,6 +63,10 @@ impl Survey {
             format!("member {id} has not told its version of PostgreSQL, which members do when all run release 0.7.0")
         }));
         found.add_lineage(&all);
+        let early = BTreeSet::from_iter(all.iter().flat_map(|(_, facts)| &facts.early_xids));
+        found.notes.extend(early.into_iter().map(|name| {
+            format!("database {name} has a reader of snapshots, so its writers take a round trip for their transaction IDs; pg_replication_end_early_xids() ends that until the next reader")
+        }));
         found.add_clocks(&all);
         found.add_commit_times(&all);
         found.add_machines(&all, self.0.len());

@@ -14,6 +14,7 @@ mod node;
 mod values;
 mod window;
 
+use super::group_xid;
 use super::locks::locker::{LOCKER, run};
 use super::locks::rows::{self, Policy};
 use crate::capture::relation::Relation;
@@ -94,7 +95,9 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
     extern "C" fn ended(query: Query) {
         remove(query);
     }
-    if !shmem::lock_state().serves_all() && rows::waits() && LOCKER.prefetches() {
+    let may_gain =
+        !shmem::lock_state().serves_all() || group_xid::is_on() && group_xid::opens_with_value()?;
+    if may_gain && rows::waits() && LOCKER.prefetches() {
         query.on_end(ended)?;
         let statement = Statement {
             query,
@@ -324,7 +327,7 @@ fn draw_for_copy(oid: u32) -> Result<()> {
     if with_copy(|_, _| ()).is_none()
         || !guc::guesses(sys::PGR_GUESS_COPY_SERIAL)
         || LOCKER.has_prefetched_value(space)
-        || !LOCKER.is_away(space)
+        || !LOCKER.is_away(space) && !group_xid::opens_with_value()?
         || LOCKER.has_borrowed_value(space)
     {
         return Ok(());

@@ -9,7 +9,7 @@ use crate::pg::plan_rows::{Calls, Node, Plan, Rows, Serial};
 use crate::pg::{guc, guess, shmem, sys};
 use crate::process::membership;
 use crate::worker::locks::locker::{LOCKER, run};
-use crate::worker::{brief, sequence};
+use crate::worker::{brief, group_xid, sequence};
 use pgr_core::bounds;
 use pgr_core::locks::ahead::{Ahead, Choice, SerialKey};
 use pgr_core::locks::key::{Lock, Mode, Space};
@@ -191,7 +191,7 @@ impl NodeGuess {
         if !is_due
             || LOCKER.has_prefetched_value(space)
             || LOCKER.has_borrowed_value(space)
-            || self.is_at_home()
+            || self.is_at_home() && !group_xid::opens_with_value()?
         {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use crate::pg::guard::Result;
 use crate::pg::{locks, sys};
 use crate::process::membership;
 use crate::worker::locks::locker::{LOCKER, run};
-use crate::worker::sequence;
+use crate::worker::{group_xid, sequence};
 use pgr_core::ids::Gid;
 use pgr_core::locks::ahead::{Ahead, Draw, Grant, SerialKey};
 use pgr_core::locks::key::Space;
@@ -19,7 +19,7 @@ pub(super) fn space(sequence: u32) -> Space {
 /// `wanted`. If a home has too few, its stock is refilled, and it is asked once more.
 pub(super) fn ask(
     asker: Asker,
-    mut request: Ahead,
+    request: Ahead,
     wanted: &[(u32, Option<SerialKey>)],
     count: usize,
 ) -> Result<Option<Grant>> {
@@ -35,6 +35,21 @@ pub(super) fn ask(
             sequences.push(*sequence);
         }
     }
+    match sequences.first() {
+        Some(&(first, _)) => group_xid::drawing(first, |in_line| {
+            draw(asker, request, (&sequences, count), in_line)
+        }),
+        None => run(LOCKER.prefetch(asker, request)),
+    }
+}
+
+/// `in_line` is the GID by which the session is in line for the first sequence, if it is.
+fn draw(
+    asker: Asker,
+    mut request: Ahead,
+    (sequences, count): (&[(u32, Option<SerialKey>)], usize),
+    in_line: Option<Gid>,
+) -> Result<Option<Grant>> {
     let draws = |after: Gid| {
         let draw = |&(oid, key): &(u32, Option<SerialKey>)| Draw {
             sequence: space(oid),
@@ -46,10 +61,7 @@ pub(super) fn ask(
         all.filter(|draw| draw.count > 0 && !LOCKER.has_borrowed_value(draw.sequence))
             .collect::<Vec<_>>()
     };
-    if sequences.is_empty() {
-        return run(LOCKER.prefetch(asker, request));
-    }
-    let mut after = with_table(|table| table.stocks.last_set());
+    let mut after = with_table(|table| table.stocks.last_set()).max(in_line.unwrap_or_default());
     request.draws = draws(after);
     let Some(grant) = run(LOCKER.prefetch(asker, request))? else {
         return Ok(None);

@@ -120,19 +120,46 @@ pub fn await_grant(gid: Gid) -> Result<()> {
 /// Asks all members about their sessions, and returns what those have said that answer in time.
 /// `None` if this member can't ask.
 pub fn survey(scope: Scope) -> Result<Option<Findings>> {
+    survey_once(scope, false)
+}
+
+/// Like [`survey`], but it leaves out no member whose transactions may still commit, as long as
+/// this one has a majority. A transaction that has left the findings shows in all later statements.
+pub fn survey_all(scope: Scope) -> Result<Option<Findings>> {
+    let has_token = || Ok(shmem::lock_state().fencing_token() != 0);
+    loop {
+        let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_ANSWER).at_most(SURVEY_TIMEOUT);
+        if !shmem::group().is_online()
+            || !wait.while_member(RequiredState::Online).until(has_token)?
+        {
+            return survey(scope);
+        }
+        let fencing_token = shmem::lock_state().fencing_token();
+        let findings = survey_once(scope, true)?;
+        if findings.is_some() || fencing_token == shmem::lock_state().fencing_token() {
+            let last = findings.iter().flat_map(|found| &found.gids).max();
+            answers::meet_grant(last.copied().unwrap_or_default());
+            return Ok(findings);
+        }
+    }
+}
+
+fn survey_once(scope: Scope, needs_all: bool) -> Result<Option<Findings>> {
     channel::attach(false);
     answers::meet_shown();
-    let (wanted, is_lost) = (next_number(), || shmem::lock_state().fencing_token() == 0);
-    if is_lost() || !send(wanted, Question::Survey { scope }) {
+    let (wanted, fencing_token) = (next_number(), shmem::lock_state().fencing_token());
+    if fencing_token == 0 || !send(wanted, Question::Survey { scope, needs_all }) {
         return Ok(None);
     }
+    let is_lost =
+        || shmem::lock_state().fencing_token() != fencing_token || !channel::has_coordinator();
     let look = || {
         long_answer(wanted)
             .map(|answer| answer.ok())
             .or_else(|| is_lost().then_some(None))
     };
     let found = Wait::on(sys::WAIT_EVENT_REPLICATION_ANSWER)
-        .at_most(SURVEY_TIMEOUT)
+        .at_most((!needs_all).then_some(SURVEY_TIMEOUT))
         .find(|| Ok(look()))?;
     Ok(found.flatten().and_then(|bytes| Findings::decode(&bytes)))
 }

@@ -10,7 +10,7 @@ use crate::process::channel::slot;
 use crate::process::membership;
 use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::worker::errors::{self, unavailable};
-use crate::worker::{fresh, optimistic};
+use crate::worker::{fresh, optimistic, state};
 use pgr_core::changeset::Key;
 use pgr_core::ids::Gid;
 use pgr_core::locks::directory::Claim;
@@ -122,7 +122,7 @@ pub fn before_multicast(
     // The worker of a replaced transaction has let go of locks that its helper doesn't take.
     let replaced = || shmem::order().replaced_gid.load(Ordering::SeqCst);
     let has_waited = |since: Gid| !has_put_off && replaced() <= since.0;
-    let claim = Some(LOCKER.claim(fresh::is_awaited(), has_waited)?);
+    let claim = Some(claim(has_waited)?);
     Ok(LastLocks {
         claim,
         enclosed,
@@ -138,9 +138,22 @@ pub fn after_left_open(enclosed: &[Lock]) -> Result<LastLocks> {
     LOCKER.give_back();
     LOCKER.end_loans();
     Ok(LastLocks {
-        claim: Some(LOCKER.claim(fresh::is_awaited(), |_| false)?),
+        claim: Some(claim(|_| false)?),
         ..LastLocks::default()
     })
+}
+
+/// Other members take a writer for ended when its member's fencing token has expired: their views
+/// and snapshots leave it out. So it must fail then, even if it has no lock.
+fn claim(has_waited: impl FnOnce(Gid) -> bool) -> Result<Claim> {
+    let mut claim = LOCKER.claim(fresh::is_awaited(), has_waited)?;
+    match state::transaction(|t| t.writes_under) {
+        0 => {}
+        token if shmem::lock_state().has_lost(token) => return Err(errors::locks_lost()),
+        token if claim.fencing_token == 0 => claim.fencing_token = token,
+        _ => {}
+    }
+    Ok(claim)
 }
 
 fn ask_first(locks: &[Lock]) -> Result<()> {

@@ -181,6 +181,8 @@ fn of_equal_rows_without_a_key_all_members_change_the_same_version() {
 #[test]
 fn snapshots_and_outcomes_are_the_same_on_all_members() {
     let group = shared("gx-snapshots", "");
+    // The first reader gets a lower `xmin` while any transaction is open.
+    alike(&group, SNAPSHOT);
     let mut clients = [1, 2, 3, 2].map(|member| session(&group, member, "BEGIN"));
     let unassigned = text(&mut clients[0], "pg_current_xact_id_if_assigned()");
     assert_eq!(unassigned, "");
@@ -507,64 +509,4 @@ fn each_id_that_sql_shows_has_its_age() {
         "INSERT INTO mine VALUES (pg_current_xact_id())",
     );
     assert_eq!(text(&mut client, "SELECT xmin = id::xid FROM mine"), "true");
-}
-
-#[test]
-fn with_early_ids_a_snapshot_lists_every_open_writer() {
-    let group = shared("gx-early", "");
-    let settled = format!(
-        "SELECT count(*) FROM t WHERE id > 10 AND xmin::text::int8 < pg_snapshot_xmin({SNAPSHOT})::xid::text::int8"
-    );
-    let hints_of = |sql: &str| {
-        let (sender, hints) = std::sync::mpsc::channel();
-        let url = group.member(1).expect("member").url("app");
-        let mut config: postgres::Config = url.parse().expect("a URL");
-        config.notice_callback(move |notice| drop(sender.send(notice.hint().map(str::to_owned))));
-        run(
-            &mut config.connect(postgres::NoTls).expect("a session"),
-            sql,
-        );
-        Vec::from_iter(hints.try_iter().flatten())
-    };
-    let hint = "Turn \"replication_early_xids\" on for this database.";
-    assert_eq!(hints_of(&format!("{settled}; {settled}")), [hint]);
-    assert_eq!(
-        hints_of(&format!("SELECT xmin FROM t; SELECT {SNAPSHOT}")),
-        [""; 0]
-    );
-
-    group.execute(1, "ALTER DATABASE app SET replication_early_xids = on");
-    assert_eq!(hints_of(&settled), [""; 0]);
-    let mut slow = session(&group, 2, "BEGIN; INSERT INTO t VALUES (11)");
-    group.execute(3, "INSERT INTO t VALUES (12)");
-    assert_eq!(alike(&group, &settled), "0");
-    run(&mut slow, "COMMIT");
-    assert_eq!(alike(&group, &settled), "2");
-
-    for write in [
-        "SELECT lo_from_bytea(0, 'a')",
-        "SELECT pg_logical_emit_message(true, 'a', 'b')",
-        "CREATE TABLE made AS SELECT 1",
-        "TRUNCATE made",
-        "CREATE ROLE early",
-        "DROP TABLE made",
-    ] {
-        run(&mut slow, &format!("BEGIN; {write}"));
-        group.execute(3, "UPDATE t SET id = id WHERE id = 12");
-        let listed = format!("SELECT count(*) FROM pg_snapshot_xip({SNAPSHOT})");
-        assert_eq!(alike(&group, &listed), "1", "{write}");
-        run(&mut slow, "COMMIT");
-    }
-    for maintenance in [
-        "VACUUM ANALYZE t",
-        "VACUUM FULL t",
-        "CREATE INDEX CONCURRENTLY i ON t (id)",
-        "REINDEX INDEX CONCURRENTLY i",
-        "DROP INDEX CONCURRENTLY i",
-        "CREATE DATABASE other",
-        "DROP DATABASE other",
-    ] {
-        run(&mut slow, maintenance);
-    }
-    group.assert_identical();
 }

@@ -29,6 +29,7 @@ mod maintenance;
 mod net;
 mod old_snapshots;
 mod one_holder;
+mod open_writers;
 mod optimists;
 mod pace;
 mod pids;

@@ -490,7 +490,7 @@ impl Session {
             ..Statement::default()
         };
         self.execute(c, (statement, 0), async move |locker| {
-            let drawn = locker.draw(SEQUENCE, after, || Ok(true)).await?;
+            let drawn = locker.draw(SEQUENCE, after, false, || Ok(true)).await?;
             Ok(Returned::Drawn(drawn, before))
         });
     }

@@ -434,6 +434,7 @@ impl<S: Server> Manager<S> {
         self.granting.nexts = nexts;
         self.send_answers(answers);
         self.grant_prefetch();
+        self.answer_surveys();
         self.confirm();
         self.lend();
     }
@@ -443,10 +444,10 @@ impl<S: Server> Manager<S> {
         &mut self,
         Next {
             from,
+            ticket,
             space,
             after,
             peeks,
-            ..
         }: Next,
     ) -> Option<Answer> {
         // The request has crossed the loan, which the session will find.
@@ -457,11 +458,21 @@ impl<S: Server> Manager<S> {
         if peeks.is_some() && self.server.visible() >= after && !self.has_stock(space) {
             return Some(Answer::Busy {});
         }
+        let owner = Owner {
+            member: from,
+            slot: ticket.slot,
+        };
         let epoch = self.open_stock(space, after)?;
+        if self.draw_order.is_behind(space, owner) {
+            return None;
+        }
         let value = self.server.with_table(|table| match peeks {
             Some(last) => table.stocks.peek(space, last),
             None => table.stocks.next(space, epoch),
         });
+        if value.is_some() {
+            self.draw_order.leave(space, owner);
+        }
         Some(value.map_or(Answer::Busy {}, |value| Answer::Value { value }))
     }
 

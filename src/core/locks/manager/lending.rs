@@ -314,6 +314,7 @@ impl<S: Server> Manager<S> {
         });
         if let Some(values) = values {
             loan.values.push(values);
+            self.draw_order.dissolve(space);
             self.lending.lent.insert(
                 space,
                 Lent {

@@ -409,6 +409,7 @@ impl<S: Server> Manager<S> {
             && draws.iter().all(|draw| {
                 !self.is_current(draw.sequence, asked.version)
                     || self.open_stock(draw.sequence, draw.after).is_some()
+                        && !self.draw_order.is_behind(draw.sequence, asked.owner)
             })
     }
 
@@ -433,6 +434,10 @@ impl<S: Server> Manager<S> {
             let epoch = self.directory.home(draw.sequence).epoch;
             let count = draw.count.min(bounds::PREFETCH_MAX.get() as u32);
             let values = (self.server).with_table(|t| t.stocks.draw(draw.sequence, epoch, count));
+            // With too few, the session refills the stock, and keeps its place meanwhile.
+            if values.count == count {
+                self.draw_order.leave(draw.sequence, owner);
+            }
             self.homes.count_use(draw.sequence, owner, None);
             if let Some(key) = draw.key {
                 let hashes = (0..values.count).map(|n| self.server.hash_integer(values.nth(n)));

@@ -86,7 +86,7 @@ impl<S: Server> Manager<S> {
             Question::Next { space, .. } if self.may_take_value(space) => {
                 self.answer(ticket, Answer::Again {})
             }
-            Question::Survey { scope } => self.survey_for(ticket, scope),
+            Question::Survey { scope, needs_all } => self.survey_for(ticket, scope, needs_all),
             Question::Search {} => {
                 self.send(self.directory.default.member, Message::Search { ticket })
             }

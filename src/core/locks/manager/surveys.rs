@@ -28,7 +28,8 @@ type Question = (Owner, u64);
 
 #[derive(Debug)]
 enum Purpose {
-    Session(Ticket),
+    /// The question of a session, and whether that needs all answers.
+    Session(Ticket, bool),
     /// These questions may be in a deadlock.
     Search(Vec<Question>),
     /// An earlier survey has shown a cycle through one of them.
@@ -38,6 +39,7 @@ enum Purpose {
 #[derive(Debug)]
 struct Survey {
     purpose: Purpose,
+    scope: Scope,
     awaited: BTreeSet<MemberId>,
     findings: Findings,
     ticks: u32,
@@ -51,11 +53,17 @@ pub(super) struct State {
     suspects: BTreeSet<Question>,
     /// Questions that were told to end, and were still open in the last search.
     ended: BTreeSet<Question>,
+    /// The surveys that this member is still to answer, with their members and their ticks.
+    unanswered: Vec<(MemberId, u64, Scope, u32)>,
 }
 
 impl State {
+    pub fn awaits_apply(&self) -> bool {
+        !self.unanswered.is_empty()
+    }
+
     fn is_searching(&self) -> bool {
-        (self.open.values()).any(|survey| !matches!(survey.purpose, Purpose::Session(_)))
+        (self.open.values()).any(|survey| !matches!(survey.purpose, Purpose::Session(..)))
     }
 
     pub fn clear(&mut self) {
@@ -67,13 +75,13 @@ impl State {
 }
 
 impl<S: Server> Manager<S> {
-    pub(super) fn survey_for(&mut self, ticket: Ticket, scope: Scope) {
-        self.survey(Purpose::Session(ticket), scope);
+    pub(super) fn survey_for(&mut self, ticket: Ticket, scope: Scope, needs_all: bool) {
+        self.survey(Purpose::Session(ticket, needs_all), scope);
     }
 
     fn survey(&mut self, purpose: Purpose, scope: Scope) {
         debug_assert!(
-            matches!(purpose, Purpose::Session(_)) || !self.surveys.is_searching(),
+            matches!(purpose, Purpose::Session(..)) || !self.surveys.is_searching(),
             "two searches could choose two victims of one cycle"
         );
         self.surveys.last += 1;
@@ -87,6 +95,7 @@ impl<S: Server> Manager<S> {
             id,
             Survey {
                 purpose,
+                scope,
                 awaited,
                 findings,
                 ticks,
@@ -94,10 +103,36 @@ impl<S: Server> Manager<S> {
         );
     }
 
+    pub(super) fn surveyed(&mut self, from: MemberId, id: u64, scope: Scope) {
+        self.answer_survey((from, id, scope, 0));
+    }
+
+    /// Answers the surveys that have waited for this member to show a GID.
+    pub(super) fn answer_surveys(&mut self) {
+        for survey in std::mem::take(&mut self.surveys.unanswered) {
+            self.answer_survey(survey);
+        }
+    }
+
+    fn answer_survey(&mut self, survey @ (from, id, scope, _): (MemberId, u64, Scope, u32)) {
+        if matches!(scope, Scope::LateWriters { after, .. } if self.server.visible() < after) {
+            return self.surveys.unanswered.push(survey);
+        }
+        let findings = self.findings(scope);
+        self.send(from, Message::Findings { id, findings });
+    }
+
     /// This member's answer to a survey.
-    pub(super) fn findings(&mut self, scope: Scope) -> Findings {
+    fn findings(&mut self, scope: Scope) -> Findings {
         if matches!(scope, Scope::Waits {}) {
             self.revoke_idle_prefetched();
+        }
+        if let Scope::LateWriters { database, .. } = scope {
+            let late = (self.server.has_late_writer(database)).then(|| (self.owner(0), Vec::new()));
+            return Findings {
+                details: Vec::from_iter(late),
+                ..Findings::default()
+            };
         }
         // Nobody may seem to wait for a lock that is released.
         self.home.recheck();
@@ -168,6 +203,7 @@ impl<S: Server> Manager<S> {
                 let reading = self.server.reading(role, lsn);
                 (findings.details).extend(reading.map(|reading| (self.owner(0), reading)));
             }
+            Scope::LateWriters { .. } => {}
             Scope::Consumers {} => {
                 let consumers = self.server.consumers().into_iter();
                 findings.details = consumers
@@ -258,10 +294,17 @@ impl<S: Server> Manager<S> {
     }
 
     pub(super) fn tick_surveys(&mut self) {
+        self.surveys.unanswered.retain_mut(|(.., ticks)| {
+            *ticks += 1;
+            *ticks <= SURVEY_TICKS
+        });
+        // Without a majority, no fencing token expires.
+        let may_wait = self.around.is_open;
         let open = self.surveys.open.iter_mut();
         let late = open.filter_map(|(id, survey)| {
             survey.ticks += 1;
-            (survey.ticks >= SURVEY_TICKS).then_some(*id)
+            let waits = may_wait && matches!(survey.purpose, Purpose::Session(_, true));
+            (survey.ticks >= SURVEY_TICKS && !waits).then_some(*id)
         });
         late.collect::<Vec<_>>()
             .into_iter()
@@ -291,15 +334,21 @@ impl<S: Server> Manager<S> {
     fn end_survey(&mut self, id: u64) {
         let Some(Survey {
             purpose,
+            scope,
+            awaited,
             mut findings,
             ..
         }) = self.surveys.open.remove(&id)
         else {
             return;
         };
+        if matches!(scope, Scope::LateWriters { .. }) {
+            let silent = |member| (Owner { member, slot: 0 }, Vec::new());
+            findings.details.extend(awaited.into_iter().map(silent));
+        }
         findings.complete();
         match purpose {
-            Purpose::Session(ticket) => {
+            Purpose::Session(ticket, _) => {
                 findings.skip_maintenance_workers();
                 return self.out.push(Output::Findings(ticket, findings));
             }

@@ -80,6 +80,7 @@ impl<S: Server> Manager<S> {
         self.flush_all();
         self.tick_borrowing();
         self.lending.tick();
+        self.draw_order.tick();
         self.home.recheck();
         self.remote_locks.recheck();
         self.remote_locks.urge(&self.server);

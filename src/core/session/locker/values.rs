@@ -21,17 +21,20 @@ pub enum Drawn {
 
 impl<B: Backend> Locker<B> {
     /// Gets the next value of a sequence, when its home has applied the GID `after`. The member may
-    /// borrow the sequence if it `is_far_from_end`.
+    /// borrow the sequence if it `is_far_from_end`. If the session `is_in_line`, the home decides
+    /// when (`locks/manager/draw_order.rs`).
     pub async fn draw(
         &self,
         space: Space,
         after: Gid,
+        is_in_line: bool,
         is_far_from_end: impl Fn() -> Result<bool, B>,
     ) -> Result<Drawn, B> {
         while let Some(fencing_token) = self.await_fencing_token().await? {
             let is_confirmed = self.0.lock_state().is_confirmed(self.0.now(), READ_LEASE);
             let (own, last_set, is_slow) = self.0.with_table(|table| {
-                let own = is_confirmed.then(|| table.next_value(space)).flatten();
+                let may_take = is_confirmed && !(is_in_line && table.serves(space));
+                let own = may_take.then(|| table.next_value(space)).flatten();
                 own.inspect(|_| self.count_use(table, space, true));
                 let is_slow = own.is_none() && table.is_slow(space);
                 (own, table.stocks.last_set(), is_slow)
@@ -39,7 +42,7 @@ impl<B: Backend> Locker<B> {
             if let Some(value) = own {
                 return Ok(Drawn::Value(value));
             }
-            if is_slow && self.borrows() && is_far_from_end()? {
+            if is_slow && !is_in_line && self.borrows() && is_far_from_end()? {
                 self.before_trip(1, [(space, true)].into_iter());
             }
             let question = Question::Next {
