@@ -316,6 +316,8 @@ pub const DRAW_TICKS: u32 = 5;
 /// A question about the sessions of all members waits so many ticks for answers, unless it needs
 /// them all.
 pub const SURVEY_TICKS: u32 = 10;
+/// Without a majority, an administrator's question waits only for one whole tick.
+pub const MINORITY_SURVEY_TICKS: u32 = 2;
 
 /// The time for which a member waits until a lease of another one is over. Their clocks may differ
 /// by a tenth, and the rest of the margin lets a session end.

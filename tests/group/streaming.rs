@@ -181,7 +181,8 @@ fn what_was_streamed_and_rolled_back_at_the_origin_does_not_count() {
 /// The transaction in which a helper applies something on `big`.
 fn applying(group: &TestGroup, number: usize) -> Option<String> {
     let sql = "SELECT min(a.backend_xid::text) FROM pg_stat_activity a JOIN pg_locks l USING (pid)
-         WHERE l.relation = 'big'::regclass AND l.mode = 'RowExclusiveLock' AND l.granted";
+         WHERE l.relation = 'big'::regclass AND l.mode = 'RowExclusiveLock' AND l.granted
+           AND backend_type = 'replication helper'";
     let row = group.client(number).query_one(sql, &[]).expect("a row");
     row.get(0)
 }

@@ -40,6 +40,8 @@ pub struct SharedLockState {
     /// The time until which the fencing token is known to have lasted, in µs: when the manager
     /// asked for the last read barrier that was answered. 0 if none was.
     pub(super) confirmed: AtomicU64,
+    /// The time of the manager's last tick, in µs.
+    pub(super) ticked: AtomicU64,
     /// Until when sessions may keep their advisory locks without another confirmation, in µs.
     advisory_until: AtomicU64,
     /// The GID that this member has promised its statements to see.
@@ -89,6 +91,7 @@ impl Default for SharedLockState {
             waived: AtomicU64::default(),
             resigned: AtomicU64::default(),
             confirmed: AtomicU64::default(),
+            ticked: AtomicU64::default(),
             advisory_until: AtomicU64::default(),
             must_see: AtomicU64::default(),
             acknowledged: AtomicU64::default(),
@@ -212,6 +215,12 @@ impl SharedLockState {
     pub fn is_confirmed(&self, now: Duration, lease: Duration) -> bool {
         let confirmed = self.confirmed.load(SeqCst);
         confirmed != 0 && now < Duration::from_micros(confirmed) + lease
+    }
+
+    /// Whether the manager has had a tick within this time.
+    #[must_use]
+    pub fn has_ticked(&self, now: Duration, within: Duration) -> bool {
+        now < Duration::from_micros(self.ticked.load(Relaxed)) + within
     }
 
     /// Whether nobody else can have an advisory lock that was taken under this fencing token.

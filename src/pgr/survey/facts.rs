@@ -38,7 +38,9 @@ const SLOTS: &str = "SELECT slot_name, invalidation_reason IS NOT NULL, NOT acti
 const FAILOVER_SLOTS: &str = "SELECT slot_name, state FROM pg_stat_get_replication_failover_slots() WHERE state <> 'ready' ORDER BY 1";
 
 const EARLY_XIDS: &str =
-    "SELECT datname FROM pg_database WHERE pg_stat_get_replication_early_xids(oid)";
+    "SELECT datname FROM pg_database d WHERE pg_stat_get_replication_early_xids(oid)
+    OR EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) stored
+        WHERE setdatabase = d.oid AND stored ~* '^replication_early_xids=(on|t|y|1)')";
 
 const ABSENCE: &str = "SELECT max_absence_seconds FROM pg_stat_get_replication_log()";
 

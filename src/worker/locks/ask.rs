@@ -11,12 +11,15 @@ use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::key::Mode;
 use pgr_core::locks::request::{Answer, Question};
 use pgr_core::locks::survey::{Findings, Scope};
+use pgr_core::shmem::clock::since_boot;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Longest wait for a survey. The manager itself waits less for other members.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Sessions stop waiting for a survey if the coordinator has had no tick for so long.
+const STANDSTILL: Duration = Duration::from_secs(4);
 
 pub(super) fn next_number() -> u64 {
     slot().questions.fetch_add(1, Ordering::Relaxed) + 1
@@ -151,8 +154,12 @@ fn survey_once(scope: Scope, needs_all: bool) -> Result<Option<Findings>> {
     if fencing_token == 0 || !send(wanted, Question::Survey { scope, needs_all }) {
         return Ok(None);
     }
-    let is_lost =
-        || shmem::lock_state().fencing_token() != fencing_token || !channel::has_coordinator();
+    // A coordinator that stands still for so long has lost its token, but can't say so.
+    let is_lost = || {
+        shmem::lock_state().fencing_token() != fencing_token
+            || !shmem::lock_state().has_ticked(since_boot(), STANDSTILL)
+            || !channel::has_coordinator()
+    };
     let look = || {
         long_answer(wanted)
             .map(|answer| answer.ok())

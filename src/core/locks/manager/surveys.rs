@@ -5,7 +5,7 @@
 use super::{Manager, Output};
 use crate::codec::Codec;
 use crate::ids::MemberId;
-use crate::limits::SURVEY_TICKS;
+use crate::limits::{MINORITY_SURVEY_TICKS, SURVEY_TICKS};
 use crate::locks::deadlock::{self, Remedy};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Owner, Space};
@@ -299,12 +299,16 @@ impl<S: Server> Manager<S> {
             *ticks <= SURVEY_TICKS
         });
         // Without a majority, no fencing token expires.
-        let may_wait = self.around.is_open;
+        let has_majority = self.around.is_open;
         let open = self.surveys.open.iter_mut();
         let late = open.filter_map(|(id, survey)| {
             survey.ticks += 1;
-            let waits = may_wait && matches!(survey.purpose, Purpose::Session(_, true));
-            (survey.ticks >= SURVEY_TICKS && !waits).then_some(*id)
+            let is_late = match survey.purpose {
+                Purpose::Session(_, true) if has_majority => false,
+                Purpose::Session(..) if !has_majority => survey.ticks >= MINORITY_SURVEY_TICKS,
+                _ => survey.ticks >= SURVEY_TICKS,
+            };
+            is_late.then_some(*id)
         });
         late.collect::<Vec<_>>()
             .into_iter()

@@ -57,6 +57,7 @@ impl<S: Server> Manager<S> {
             return;
         }
         let now = self.server.now();
+        (self.server.lock_state().ticked).store(now.as_micros() as u64, Relaxed);
         let ticks = &mut self.ticks;
         ticks.count += 1;
         if ticks.count.is_multiple_of(REPEAT_TICKS) {
