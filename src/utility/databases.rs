@@ -376,31 +376,25 @@ pub(super) fn send_and_await(view: &str, send: impl FnOnce() -> Result<Sent>) ->
     )? {
         return Err(unknown());
     }
-    fresh::spread(gid);
-    // With `eventual` reads, a new connection waits for nothing.
     await_others(gid, begun.elapsed());
     backend::forget_cancel();
     transaction::accept_invalidations()
 }
 
-/// Waits until the other members that are online show a change, which has `taken` so long here.
+/// Holds the session's answer until all later statements see a change, which has `taken` so long
+/// here. `eventual` reads wait for nothing, so it also gives the others time to show the change.
 pub(super) fn await_others(gid: Gid, taken: Duration) {
+    fresh::spread(gid);
     let have_it = || {
         others()
             .iter()
             .all(|member| !member.answers() || member.last_committed >= gid)
     };
-    if !Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
+    Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
         .woken_by(Topic::Group)
         .at_most(MEMBER_TIMEOUT + taken)
         .or_interrupt()
-        .until_quietly(have_it)
-    {
-        elog::log(
-            sys::WARNING,
-            "the change is made, but some members of the replication group may not show it yet",
-        );
-    }
+        .until_quietly(have_it);
 }
 
 fn await_consent(change: &Change) -> Result<()> {

@@ -177,9 +177,8 @@ pub fn spread(gid: Gid) {
 }
 
 /// Waits until statements on all members see a GID that this member has delivered. It waits for no
-/// helper. Returns false if `wait` has given up.
-pub fn spread_delivered(gid: Gid, wait: Wait) -> bool {
+/// helper.
+pub fn spread_delivered(gid: Gid, wait: Wait) {
     // Even if the others have promised it, this member must do so, too.
-    ask::ask_quietly(Question::Spread { gid }, wait, || false);
-    is_acknowledged(gid)
+    ask::ask_quietly(Question::Spread { gid }, wait, backend::is_terminated);
 }

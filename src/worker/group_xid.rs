@@ -10,9 +10,9 @@ use crate::capture::scope::{self, Scope};
 use crate::capture::transaction::{self as captured, Extent, Pending};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
-use crate::pg::{backend, databases, elog, shmem, sys, transaction};
+use crate::pg::{backend, databases, shmem, sys, transaction};
 use crate::process::wait::{RequiredState, Wait};
-use crate::process::{channel, membership};
+use crate::process::{answers, channel, membership};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::header::FLAG_GROUP_XID;
 use pgr_core::codec::Codec;
@@ -283,23 +283,16 @@ fn await_rollback(sent: &detached::Sent) {
     let since = Instant::now();
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
         .while_member(RequiredState::Online)
-        .at_most(ROLLBACK_TIMEOUT)
-        .or_interrupt();
-    let verdict = || match channel::has_coordinator() {
+        .at_most(ROLLBACK_TIMEOUT);
+    let verdict = || match channel::has_coordinator() && !backend::is_terminated() {
         true => sent.ordered().transpose().map(Result::ok),
         false => Some(None),
     };
     // If the message fails certification, the group has ended the number before.
-    let is_done = wait.find_quietly(verdict).is_some_and(|gid| {
-        gid.is_none_or(|gid| {
-            trips::note(Purpose::Commit, 1, since);
-            fresh::spread_delivered(gid, wait)
-        })
-    });
-    if !is_done && shmem::group().is_online() && !backend::is_exiting() {
-        elog::log(
-            sys::WARNING,
-            "the transaction is rolled back, but some members of the replication group may still show it as running",
-        );
+    if let Some(gid) = wait.find_quietly(verdict).flatten() {
+        trips::note(Purpose::Commit, 1, since);
+        fresh::spread_delivered(gid, wait);
+        // If the locks could not be kept for so long, at least the answer waits.
+        answers::meet_grant(gid);
     }
 }

@@ -184,9 +184,10 @@ fn no_snapshot_lists_a_transaction_that_is_known_to_be_rolled_back() {
 }
 
 #[test]
-fn a_rollback_that_cannot_reach_the_group_says_so() {
-    let group = group("endings-warning");
-    let mut holder = session(&group, 2, "BEGIN; SELECT pg_current_xact_id()");
+fn a_rollback_that_cannot_reach_the_group_ends_with_the_majority() {
+    let group = group("endings-cut-off");
+    let mut holder = session(&group, 2, "BEGIN");
+    let id = number(&mut holder, "txid_current()");
     let (cancel, server) = (holder.cancel_token(), &group.servers[1]);
     let signal = |signal| {
         for other in [0, 2] {
@@ -201,13 +202,16 @@ fn a_rollback_that_cannot_reach_the_group_says_so() {
             rollback.is_finished().then_some(())
         })
     })
-    .expect("the cancel ends the wait");
-    signal(Signal::SIGCONT);
-    assert!(
-        server
-            .log_tail(100)
-            .contains("may still show it as running")
+    .expect("the wait ends");
+    let is_online = "SELECT count(*) FROM pg_stat_replication_group WHERE state = 'online'";
+    assert_eq!(
+        number(&mut group.client(2), is_online),
+        0,
+        "despite the cancels"
     );
+    signal(Signal::SIGCONT);
+    let is_aborted = format!("SELECT (txid_status({id}) = 'aborted')::int4::int8");
+    group.await_value(server, &is_aborted, 1);
     group.allow_lost_locks();
 }
 
