@@ -109,11 +109,11 @@ pub fn send_to(
     })
 }
 
-/// Sends a changeset with these keys, and a step that pins keys or ends their pins
+/// Sends a changeset with these flags and keys, and a step that pins keys or ends their pins
 /// (`src/core/certifier/pins.rs`).
-pub fn send_step(step: &PinStep, keys: &[Key], claim: Option<Claim>) -> Result<Sent> {
+pub fn send_step(flags: u16, step: &PinStep, keys: &[Key], claim: Option<Claim>) -> Result<Sent> {
     send_claimed(
-        outgoing::header(FLAG_PINS, 0),
+        outgoing::header(flags | FLAG_PINS, 0),
         with_ranges(Ranges::ticket),
         claim,
         |builder, _| {

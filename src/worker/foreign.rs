@@ -13,10 +13,11 @@ use super::{detached, errors, fragments, group_xid, outgoing, readers};
 use crate::capture::transaction::{self as captured, Extent};
 use crate::capture::{prepare, serializable, trigger};
 use crate::pg::guard::{self, Result};
-use crate::pg::{backend, transaction, two_phase};
+use crate::pg::{backend, shmem, transaction, two_phase};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::{left, singleton};
 use pgr_core::certifier::pins::PinStep;
+use pgr_core::changeset::header::FLAG_MAY_BE_LATE;
 use pgr_core::locks::directory::Claim;
 use pgr_core::session::phase::Phase;
 use std::sync::atomic::Ordering;
@@ -62,7 +63,11 @@ pub fn hold() -> Result<()> {
     prepare::give_back(&relations)?;
     let xid = transaction::xid()?;
     state::transaction(|t| t.pinning = Some(xid));
-    let gid = detached::send_step(&PinStep::Hold { xid }, &keys, claim)?.verdict()?;
+    let may_be_late = serializable::may_be_late()
+        && !captured::has_changed_schema()
+        && !shmem::group().may_have_previous_release();
+    let flags = if may_be_late { FLAG_MAY_BE_LATE } else { 0 };
+    let gid = detached::send_step(flags, &PinStep::Hold { xid }, &keys, claim)?.verdict()?;
     ask::await_grant(gid.ok_or_else(errors::closed)?)?;
     // This member has learned by now of a successor that has taken over before that GID.
     singleton::check()?;
@@ -89,6 +94,6 @@ pub fn used() {
 pub fn ended() {
     two_phase::set_writes_foreign(false);
     if let Some(xid) = state::transaction(|t| t.pinning) {
-        let _ = detached::send_step(&PinStep::Release { xid }, &[], None);
+        let _ = detached::send_step(0, &PinStep::Release { xid }, &[], None);
     }
 }

@@ -175,7 +175,7 @@ pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
             return Ok(false);
         }
         let _held = backend::HeldInterrupts::new();
-        match detached::send_step(&step, &[key(name)], None)?.verdict() {
+        match detached::send_step(0, &step, &[key(name)], None)?.verdict() {
             Ok(Some(gid)) => {
                 last_commit::passed(gid);
                 if !barrier::await_own_commit(gid) {

@@ -4,12 +4,16 @@
 //! that has written to foreign tables pins them while it commits there. A changeset that conflicts
 //! with a pin fails, whatever its window. So the decision can always be carried out, and no helper
 //! ever needs a lock of a prepared transaction.
+//!
+//! Only the reads of a foreign commit may be overwritten, because the foreign server may be the
+//! group itself. That makes it a late writer (`README.md`).
 
 use super::summary::UNKNOWN_RELATION;
 use super::{Certifier, Source, Verdict};
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
-    FLAG_LOCKS_LISTED, FLAG_PINS, FLAG_PLAIN, FLAG_SCHEMA, Header, ISOLATION_SERIALIZABLE,
+    FLAG_LOCKS_LISTED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_PLAIN, FLAG_SCHEMA, Header,
+    ISOLATION_SERIALIZABLE,
 };
 use crate::changeset::{Key, LockMode};
 use crate::codec::{Codec, fields, variants};
@@ -175,6 +179,14 @@ impl Pin {
         })
     }
 
+    fn access((pin, place): (&Pin, &Place)) -> Access {
+        Access {
+            hash: pin.hash,
+            mode: pin.mode,
+            relation: place.relation,
+        }
+    }
+
     /// Whether a key with this hash must fail.
     ///
     /// A pinned transaction has its place in the serial order at its decision. So what it has read
@@ -247,6 +259,11 @@ struct Pinned {
 fields!(Pinned { holder, pins });
 
 impl Pinned {
+    fn of_hash(&self, hash: u64) -> impl Iterator<Item = &Pin> {
+        let from = self.pins.partition_point(|pin| pin.hash < hash);
+        (self.pins[from..].iter()).take_while(move |pin| pin.hash == hash)
+    }
+
     fn is_untimed(&self) -> bool {
         matches!(self.holder, Holder::Committing { since: NO_TIME, .. })
     }
@@ -266,6 +283,9 @@ pub struct Pins {
     count: usize,
     /// For each holder, the places of its pins in their order. Only with a summary.
     places: BTreeMap<Gid, Vec<Place>>,
+    /// The foreign commits that may become late. One that has comes with the last GID before its
+    /// reads were overwritten.
+    yielding: BTreeMap<Gid, Option<Gid>>,
 }
 
 impl Pins {
@@ -299,10 +319,7 @@ impl Pins {
     #[must_use]
     pub fn next_holder(&self, hash: u64, mode: LockMode, after: Gid) -> Option<Gid> {
         let is_in_way = |pinned: &Pinned| {
-            let from = pinned.pins.partition_point(|pin| pin.hash < hash);
-            let mut same = pinned.pins[from..]
-                .iter()
-                .take_while(|pin| pin.hash == hash);
+            let mut same = pinned.of_hash(hash);
             pinned.holder.name().is_some()
                 && same.any(|pin| pin.flags & KEY_READ == 0 && pin.mode.conflicts(mode))
         };
@@ -329,12 +346,7 @@ impl Pins {
         let counts = |(pin, place): &(&Pin, &Place)| {
             pin.flags & KEY_PLAIN == 0 && place.relation >= FIRST_NORMAL_OID
         };
-        let access = |(pin, place): (&Pin, &Place)| Access {
-            hash: pin.hash,
-            mode: pin.mode,
-            relation: place.relation,
-        };
-        Some(pins.filter(counts).map(access).collect())
+        Some(pins.filter(counts).map(Pin::access).collect())
     }
 
     /// Makes all pinned reads of a table count for the `whole` of it.
@@ -424,7 +436,9 @@ impl Pins {
         let placed = |key: &Key| Some((Pin::of(key)?, Place::of(source, key)));
         let is_own = |(pin, _): &(Pin, Place)| own.binary_search(pin).is_ok();
         let keys = keys.map(|key| placed(&key).filter(is_own).map_or(key, passed));
-        self.check(keys.clone(), header, holder.is_some())?;
+        let may_be_late = header.flags & (FLAG_MAY_BE_LATE | FLAG_SCHEMA) == FLAG_MAY_BE_LATE;
+        let may_overtake = may_be_late && step.is_none();
+        let overtaken = self.check(keys.clone(), header, holder.is_some(), may_overtake)?;
         let mut pins = BTreeMap::new();
         if holder.is_some() {
             let exists = existence(
@@ -448,14 +462,57 @@ impl Pins {
         let decided = own.iter().copied().zip(places);
         let decided = decided.filter(|_| commits).map(passed);
         let verdict = certifier.certify_from(source, origin, snapshot, keys.chain(decided));
-        if let (Verdict::Pass { gid, .. }, Some(holder)) = (verdict, holder) {
+        let Verdict::Pass { gid, .. } = verdict else {
+            return Ok(verdict);
+        };
+        (self.yielding).extend(
+            overtaken
+                .into_iter()
+                .map(|late| (late, Some(Gid(gid.0 - 1)))),
+        );
+        if let Some(holder) = holder {
+            let yields = may_be_late && holder.name().is_none();
             let (pins, places) = pins.into_iter().unzip();
             self.insert(gid, Pinned { holder, pins });
             if certifier.summary.is_some() {
                 self.places.insert(gid, places);
+                self.yielding.extend(yields.then_some((gid, None)));
             }
         }
         Ok(verdict)
+    }
+
+    /// The foreign commits that are late, each with the last GID before its reads were overwritten.
+    pub fn late(&self) -> impl Iterator<Item = (Gid, Gid)> {
+        (self.yielding.iter()).filter_map(|(gid, snapshot)| Some((*gid, (*snapshot)?)))
+    }
+
+    /// What one of them has written in the tables of users, in ascending order.
+    #[must_use]
+    pub fn written_by(&self, late: Gid) -> Vec<Access> {
+        let pins = self.holders[&late].pins.iter().zip(&self.places[&late]);
+        let is_write = |(pin, place): &(&Pin, &Place)| {
+            pin.flags & (KEY_READ | KEY_LOCK_ONLY) == 0 && place.relation >= FIRST_NORMAL_OID
+        };
+        pins.filter(is_write).map(Pin::access).collect()
+    }
+
+    /// Whether a foreign commit is late, or may become so.
+    #[must_use]
+    pub fn has_yielding(&self) -> bool {
+        !self.yielding.is_empty()
+    }
+
+    /// Appends those, which a checkpoint has apart from the pins.
+    pub fn put_yielding(&self, out: &mut Vec<u8>) {
+        Vec::from_iter(self.yielding.clone()).put(out);
+    }
+
+    /// Reverses [`Pins::put_yielding`], after [`Pins::get_places`].
+    pub fn get_yielding(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        self.yielding = BTreeMap::from_iter(Vec::<(Gid, Option<Gid>)>::get(bytes)?);
+        let is_known = |gid| self.committing.contains(gid) && self.places.contains_key(gid);
+        self.yielding.keys().all(is_known).then_some(())
     }
 
     /// Appends the places, which a checkpoint has apart from the pins.
@@ -498,27 +555,46 @@ impl Pins {
         }
     }
 
+    /// Fails if a pin refuses one of the keys. Returns the foreign commits that become late by them.
     fn check(
         &self,
-        mut keys: impl Iterator<Item = Key>,
+        mut keys: impl Iterator<Item = Key> + Clone,
         header: &Header,
         is_pinned: bool,
-    ) -> Result<(), Refusal> {
-        let is_refused = |key: &Key| {
+        may_overtake: bool,
+    ) -> Result<BTreeSet<Gid>, Refusal> {
+        let mut late = BTreeSet::from_iter(self.late().map(|(gid, _)| gid));
+        for key in keys.clone() {
             let lowest = Pin {
                 hash: key.hash,
                 mode: LockMode::KeyShare,
                 flags: 0,
             };
-            let same = self
-                .index
-                .range(lowest..)
-                .take_while(|(pin, _)| pin.hash == key.hash);
-            same.into_iter()
-                .any(|(pin, _)| pin.refuses(key, header, is_pinned))
+            let same = (self.index.range(lowest..)).take_while(|(pin, _)| pin.hash == key.hash);
+            for (pin, holders) in same.filter(|(pin, _)| pin.refuses(&key, header, is_pinned)) {
+                let has_it = |gid: &&Gid| self.holders[gid].pins.binary_search(pin).is_ok();
+                let yielding = self.yielding.keys().filter(has_it);
+                let is_read = pin.flags & KEY_READ != 0 && key.relation >= FIRST_NORMAL_OID;
+                if !(may_overtake && is_read && yielding.clone().count() == *holders as usize) {
+                    return Err(Refusal::Pinned(key.relation));
+                }
+                late.extend(yielding);
+            }
+        }
+        // A late one has its place in the serial order already, so nobody can come before it.
+        let follows_late = |key: &Key| {
+            let mut pins = late
+                .iter()
+                .flat_map(|gid| self.holders[gid].of_hash(key.hash));
+            pins.any(|pin| key.flags & KEY_READ != 0 && pin.refuses(key, header, true))
         };
-        keys.find(is_refused)
-            .map_or(Ok(()), |key| Err(Refusal::Pinned(key.relation)))
+        if !late.is_empty()
+            && let Some(key) = keys.find(follows_late)
+        {
+            return Err(Refusal::Pinned(key.relation));
+        }
+        late.retain(|gid| self.yielding[gid].is_none());
+        Ok(late)
     }
 
     fn find(&self, is_wanted: impl Fn(&Holder) -> bool) -> Option<Gid> {
@@ -573,6 +649,7 @@ impl Pins {
         };
         self.committing.remove(&gid);
         self.places.remove(&gid);
+        self.yielding.remove(&gid);
         if let Some(name) = holder.name() {
             self.prepared.remove(name);
         }

@@ -44,6 +44,8 @@ const WITH_RESHAPES: u32 = 0x2000;
 const WITH_COLUMN_VERSIONS: u32 = 0x4000;
 /// Added once the order names a level, which follows the last version, with [`StockKeys`].
 const WITH_LEVEL: u32 = 0x8000;
+/// Added while a foreign commit is late, or may become so. These follow the level.
+const WITH_YIELDING: u32 = 0x1_0000;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -504,7 +506,8 @@ impl Replicated {
             | flag(!self.questions.is_unused(), WITH_QUESTIONS)
             | flag(!self.reshapes.is_unused(), WITH_RESHAPES)
             | flag(self.column_versions.is_some(), WITH_COLUMN_VERSIONS)
-            | flag(self.level.is_some(), WITH_LEVEL);
+            | flag(self.level.is_some(), WITH_LEVEL)
+            | flag(self.pins.has_yielding(), WITH_YIELDING);
         (version | parts).put(&mut out);
         if has_pins {
             self.pins.put(&mut out);
@@ -530,6 +533,9 @@ impl Replicated {
         }
         if let Some(level) = self.level {
             (level, self.stock_keys).put(&mut out);
+        }
+        if self.pins.has_yielding() {
+            self.pins.put_yielding(&mut out);
         }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
@@ -608,7 +614,11 @@ impl Replicated {
             None => None,
         }
         .unzip();
+        if version.is_some_and(|version| version & WITH_YIELDING != 0) {
+            pins.get_yielding(from).ok_or_else(damaged)?;
+        }
         let parts = WITH_LEVEL
+            | WITH_YIELDING
             | WITH_PINS
             | WITH_TIME
             | WITH_CATALOGS

@@ -7,7 +7,9 @@ use super::questions::Roster;
 use super::replicated::Replicated;
 use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
-use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, ISOLATION_SERIALIZABLE};
+use crate::changeset::header::{
+    FLAG_DETACHED, FLAG_MAY_BE_LATE, FLAG_SCHEMA, Header, ISOLATION_SERIALIZABLE,
+};
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::locks::directory::Claim;
 use crate::past::verdicts;
@@ -110,7 +112,14 @@ impl Replicated {
         let is_pinned = !widened.is_empty() && self.pins.is_held(header, step);
         let keys = keys.chain(widened.iter().copied().filter(move |_| !is_pinned));
         let checked = keys.clone().filter(|key| late.is_none() || !is_read(key));
-        let verdict = self.judge((header, step), claim, checked, digest_gids);
+        // A writer that is late itself overwrites no pinned read.
+        let flags = header.flags & !(u16::from(late.is_some()) * FLAG_MAY_BE_LATE);
+        let verdict = self.judge(
+            (&Header { flags, ..*header }, step),
+            claim,
+            checked,
+            digest_gids,
+        );
         self.end_reservation(header);
         match (verdict, claim) {
             (Err(refusal), _) => Ruling::Refused(refusal),
@@ -119,6 +128,8 @@ impl Replicated {
                 if header.flags & FLAG_SCHEMA != 0 {
                     written.extend(reshaped(database, keys));
                 }
+                let made_late = self.pins.late().filter(|(_, before)| before.next() == gid);
+                written.extend(made_late.flat_map(|(late, _)| self.pins.written_by(late)));
                 let overtaken = self.overtake(used.as_deref(), &written);
                 Ruling::Accepted(Accepted {
                     gid,
@@ -145,7 +156,7 @@ impl Replicated {
     }
 
     /// Closes the questions that a commit overtakes. `late` is what it has written if it is late,
-    /// and the tables that it has reshaped.
+    /// the tables that it has reshaped, and the writes of the foreign commits that it has made late.
     fn overtake(&mut self, used: Option<&[Access]>, late: &[Access]) -> BTreeMap<u64, u32> {
         let overtaken = match used {
             Some(used) => self.questions.overtaken(used, late),

@@ -9,11 +9,12 @@ use super::message;
 use super::step::Coordinator;
 use crate::certifier::ruling::Accepted;
 use crate::group_state::GroupState;
-use crate::ids::MemberId;
+use crate::ids::{Gid, MemberId};
 use crate::limits::QUESTION_TICKS;
 use crate::locks::directory::Claim;
+use crate::writeset::footprint::Footprint;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A changeset of this member that waits for the answers.
 #[derive(Debug)]
@@ -29,6 +30,8 @@ pub struct Asking {
     own: BTreeMap<u64, Late>,
     /// For each question, the ticks since it was opened, or since this member last refused it.
     ages: BTreeMap<u64, u32>,
+    /// The late foreign commits that readers know of, by the GIDs of their pins.
+    foreign: BTreeSet<Gid>,
 }
 
 impl Asking {
@@ -77,13 +80,38 @@ impl Coordinator {
     }
 
     /// Tells of the questions in a checkpoint that has replaced the state.
-    pub(super) fn show_questions(&self, out: &mut Vec<Effect>) {
+    pub(super) fn show_questions(&mut self, out: &mut Vec<Effect>) {
         if !self.replicated.questions.is_unused() {
             out.push(Effect::Notice(Notice::Restored(self.replicated.last_gid())));
             for question in self.replicated.questions.open().keys() {
                 self.show_question(*question, out);
             }
+            self.asking.foreign.clear();
+            self.follow_foreign(out);
             self.show_roster(out);
+        }
+    }
+
+    /// Tells readers of the foreign commits that have become late, or have ended. To them each is a
+    /// question, which closes as if its writer had passed.
+    pub(super) fn follow_foreign(&mut self, out: &mut Vec<Effect>) {
+        let (pins, known) = (&self.replicated.pins, &mut self.asking.foreign);
+        // No position of the order is that high.
+        let question = |gid: Gid| !gid.0;
+        for ended in known.extract_if(.., |gid| pins.late().all(|(late, _)| late != *gid)) {
+            let closed = Notice::Closed(question(ended), Some(self.replicated.last_gid()));
+            out.push(Effect::Notice(closed));
+        }
+        for (late, snapshot) in pins.late().filter(|(late, _)| known.insert(*late)) {
+            out.push(Effect::Notice(Notice::Opened {
+                question: question(late),
+                footprint: Footprint {
+                    snapshot,
+                    read: Vec::new(),
+                    written: pins.written_by(late),
+                },
+                is_asked: false,
+            }));
         }
     }
 

@@ -181,6 +181,7 @@ impl Coordinator {
             Ok(Message::Unpin(report, gid)) => {
                 self.replicated.report(id.member, report);
                 self.replicated.pins.unpin(gid);
+                self.follow_foreign(out);
             }
             Ok(Message::Level(report, level)) => {
                 self.replicated.report(id.member, report);
@@ -291,6 +292,7 @@ impl Coordinator {
             question,
         };
         let mut ruling = (self.replicated).rule(&submission, self.config.parameters.digest_gids);
+        self.follow_foreign(out);
         let is_unjudged = matches!(ruling, Ruling::FragmentsLost | Ruling::Fenced);
         if !is_unjudged && !matches!(ruling, Ruling::Unanswered) {
             self.certified(&changeset, &ruling, out);

@@ -191,11 +191,8 @@ impl LateWriters {
         while let Some(first) = self.unsettled.first_entry().filter(|e| *e.get() <= visible) {
             first.remove();
         }
-        let open = self.open.values().next().map(|writer| writer.note);
-        let first = open
-            .into_iter()
-            .chain(self.unsettled.keys().next().copied());
-        let first = first.min();
+        let open = self.open.values().map(|writer| writer.note);
+        let first = open.chain(self.unsettled.keys().next().copied()).min();
         stamps.settle_before(first);
         if !self.is_on {
             stamps.cover_all();

@@ -1,6 +1,6 @@
 //! Writes to foreign tables.
 
-use super::{code, fails, number, run, session};
+use super::{await_any, code, fails, number, outcome_beside, run, session, three};
 use local_group::UpOptions;
 use support::stock::{Stock, stock};
 use support::{TIMEOUT, TestGroup, group_with, optimists, options};
@@ -96,4 +96,80 @@ fn a_lost_conflict_leaves_nothing_on_the_foreign_server() {
         number(&mut stock.connect(), "SELECT count(*) FROM remote"),
         committed
     );
+}
+
+/// A group whose foreign table `remote` is its own table `journal`, on member 3. A commit with a
+/// row for `remote_gate` waits there for an advisory lock.
+fn with_loop(name: &str) -> TestGroup {
+    let group = three(
+        name,
+        "CREATE TABLE journal (id int4 PRIMARY KEY); CREATE TABLE report (id int4 PRIMARY KEY);
+        CREATE TABLE gate (id int4);
+        CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER pass AFTER INSERT ON gate INITIALLY DEFERRED
+            FOR EACH ROW EXECUTE FUNCTION public.pass();
+        CREATE EXTENSION postgres_fdw",
+    );
+    let port = group.servers[2].port;
+    group.execute(1, &format!(
+        "CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '{port}', dbname 'app');
+        CREATE USER MAPPING FOR postgres SERVER s;
+        CREATE FOREIGN TABLE remote (id int4) SERVER s OPTIONS (table_name 'journal');
+        CREATE FOREIGN TABLE remote_gate (id int4) SERVER s OPTIONS (table_name 'gate')"));
+    group
+}
+
+const SERIALIZABLE: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
+
+#[test]
+fn a_lone_serializable_session_commits_through_a_foreign_table_of_its_own_group() {
+    let group = with_loop("foreign-loop");
+    for member in 1..=3 {
+        let sql = format!(
+            "{SERIALIZABLE}; INSERT INTO report SELECT count(*) FROM journal;
+            INSERT INTO remote VALUES ({member}); COMMIT"
+        );
+        run(&mut group.client(member), &sql);
+    }
+    let both = "SELECT (SELECT sum(id) FROM report) * 10 + sum(id) FROM journal";
+    assert_eq!(number(&mut group.client(2), both), 36);
+    group.assert_identical();
+}
+
+#[test]
+fn nobody_comes_between_a_foreign_commit_and_a_writer_of_what_it_has_read() {
+    let group = with_loop("foreign-late");
+    let mut keeper = session(&group, 1, "SELECT pg_advisory_lock(1)");
+    let reads_report = format!("{SERIALIZABLE}; SELECT count(*) FROM report");
+    let mut older = session(&group, 1, &reads_report);
+    let mut skewed = session(&group, 3, &reads_report);
+    let sql = "INSERT INTO report SELECT count(*) FROM journal; INSERT INTO remote_gate VALUES (1)";
+    let mut late = session(&group, 2, &format!("{SERIALIZABLE}; {sql}"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| run(&mut late, "COMMIT"));
+        let at_gate = "SELECT count(*) FROM pg_stat_activity WHERE query ^@ 'COMMIT TRANSACTION'";
+        await_any(&mut group.client(3), at_gate);
+        fails(
+            &mut skewed,
+            "INSERT INTO journal VALUES (1); COMMIT",
+            "40001",
+        );
+        group.execute(
+            3,
+            &format!("{SERIALIZABLE}; INSERT INTO journal VALUES (2); COMMIT"),
+        );
+        fails(
+            &mut older,
+            "INSERT INTO journal VALUES (3); COMMIT",
+            "40001",
+        );
+        let release = || run(&mut keeper, "SELECT pg_advisory_unlock(1)");
+        assert_eq!(outcome_beside(&group, 1, &reads_report, release), "40001");
+    });
+    assert_eq!(
+        number(&mut group.client(1), "SELECT count(*) FROM report"),
+        1
+    );
+    group.assert_identical();
 }

@@ -17,7 +17,7 @@ pub struct Committed {
 }
 
 impl Committed {
-    fn has_read_what(&self, writer: &Committed) -> bool {
+    pub fn has_read_what(&self, writer: &Committed) -> bool {
         let is_read = |row: &Item| self.read.contains(row) || self.read.contains(&(row.0, None));
         writer.written.iter().any(is_read)
     }

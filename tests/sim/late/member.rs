@@ -223,6 +223,16 @@ impl Member {
             (Plant::NotesEndAtTheVerdict, Notice::Closed(question, _)) => {
                 Notice::Closed(question, None)
             }
+            (Plant::LateForeignCommitsAreNotNoted, Notice::Opened { question, .. })
+                if question > self.seq =>
+            {
+                return None;
+            }
+            (Plant::LateForeignCommitsEndAtTheVerdict, Notice::Closed(question, _))
+                if question > self.seq =>
+            {
+                Notice::Closed(question, None)
+            }
             (Plant::RestartForgetsLateWriters, Notice::Opened { .. }) if self.token() == 0 => {
                 return None;
             }

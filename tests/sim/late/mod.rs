@@ -61,30 +61,43 @@ pub enum Plant {
     PreparedSearchesAreNotWidened,
     /// A search has the keys of an index that is newer than its snapshot.
     NewIndexesAreSearchedByKeys,
+    /// Readers never learn that the reads of a foreign commit were overwritten.
+    LateForeignCommitsAreNotNoted,
+    /// They forget that when its changeset passes.
+    LateForeignCommitsEndAtTheVerdict,
+}
+
+/// What all groups of a run have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Variant {
+    /// The seed decides whether the group begins with an earlier release.
+    Plain,
+    /// It always does.
+    Upgraded,
+    /// Some writers commit on foreign servers.
+    Foreign,
 }
 
 impl Plant {
-    /// Whether it can show only in a group that begins with an earlier release.
-    fn needs_upgrade(self) -> bool {
-        matches!(
-            self,
+    /// The groups in which it can show.
+    fn variant(self) -> Variant {
+        match self {
             Plant::SearchesNarrowBesideOldWriters
-                | Plant::OldSnapshotsNarrow
-                | Plant::OldPreparedWritersAreOverlooked
-        )
+            | Plant::OldSnapshotsNarrow
+            | Plant::OldPreparedWritersAreOverlooked => Variant::Upgraded,
+            Plant::LateForeignCommitsAreNotNoted | Plant::LateForeignCommitsEndAtTheVerdict => {
+                Variant::Foreign
+            }
+            _ => Variant::Plain,
+        }
     }
 }
 
-/// Returns what has happened, or the first seed with a cycle. Unless `always_upgrades`, the seed
-/// decides whether the group begins with an earlier release.
-fn run(
-    seeds: impl Iterator<Item = u64>,
-    plant: Plant,
-    always_upgrades: bool,
-) -> Result<Counts, u64> {
+/// Returns what has happened, or the first seed with a cycle.
+fn run(seeds: impl Iterator<Item = u64>, plant: Plant, variant: Variant) -> Result<Counts, u64> {
     let mut counts = Counts::new();
     for seed in seeds {
-        if !World::new(seed, plant, always_upgrades).run(&mut counts) {
+        if !World::new(seed, plant, variant).run(&mut counts) {
             return Err(seed);
         }
     }
@@ -95,7 +108,8 @@ fn run(
 fn no_history_with_late_writers_has_a_cycle() {
     let first = crate::variable("FIRST").unwrap_or(1);
     let count = crate::variable("SEEDS").unwrap_or(300) * 5;
-    let counts = run(first..first + count, Plant::None, false).expect("this seed has a cycle");
+    let counts =
+        run(first..first + count, Plant::None, Variant::Plain).expect("this seed has a cycle");
     println!("{counts:?}");
     for what in [
         "late writer",
@@ -115,6 +129,16 @@ fn no_history_with_late_writers_has_a_cycle() {
     ] {
         assert!(count < 1000 || counts.contains_key(what), "no {what}");
     }
+}
+
+#[test]
+fn no_history_with_foreign_commits_has_a_cycle() {
+    let first = crate::variable("FIRST").unwrap_or(1);
+    let count = crate::variable("SEEDS").unwrap_or(300) * 5;
+    let counts = run(first..first + count, Plant::None, Variant::Foreign);
+    let counts = counts.expect("this seed has a cycle");
+    println!("{counts:?}");
+    assert!(count < 100 || counts.contains_key("late foreign commit"));
 }
 
 #[test]
@@ -150,13 +174,15 @@ fn plants_in_the_rule_on_late_writers_are_caught() {
         (Plant::OpenSearchesAreNotWidened, 74),
         (Plant::PreparedSearchesAreNotWidened, 88),
         (Plant::NewIndexesAreSearchedByKeys, 42),
+        (Plant::LateForeignCommitsAreNotNoted, 1),
+        (Plant::LateForeignCommitsEndAtTheVerdict, 1),
     ]
     .into_iter()
     .filter(|(plant, likely)| {
         let seeds = std::iter::once(*likely).chain(1..=30_000);
-        let seed = run(seeds, *plant, plant.needs_upgrade()).err();
+        let seed = run(seeds, *plant, plant.variant()).err();
         println!("{plant:?}: seed {seed:?}");
-        let unplanted = run(seed.into_iter(), Plant::None, plant.needs_upgrade());
+        let unplanted = run(seed.into_iter(), Plant::None, plant.variant());
         unplanted.expect("this seed has a cycle without the plant, too");
         seed.is_none()
     });

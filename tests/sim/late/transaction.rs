@@ -28,6 +28,10 @@ pub const INVERTED: u32 = TABLES[0];
 pub enum Kind {
     Writer,
     Prepared,
+    /// It pins its keys, commits on a foreign server, and then sends its changeset.
+    Foreign,
+    /// The same once its keys are pinned.
+    Pinned,
     Reader,
     Importer,
     Deferrable,

@@ -1,9 +1,9 @@
 //! The order, the members and their clients, moved by one seed.
 
-use super::Plant;
 use super::judge::{Committed, is_serializable};
 use super::member::{MEMBERS, Member, Memory, Setup};
 use super::transaction::{self, INVERTED, Kind, Progress, Step, TABLES, Transaction};
+use super::{Plant, Variant};
 use bytes::Bytes;
 use pgr_core::certifier::parameters::GroupParameters;
 use pgr_core::certifier::pins::PinStep;
@@ -14,8 +14,8 @@ use pgr_core::changeset::header::{
     FLAG_DETACHED, FLAG_MAY_BE_LATE, FLAG_PINS, FLAG_SCHEMA, ISOLATION_SERIALIZABLE,
 };
 use pgr_core::changeset::{Key, LockMode};
-use pgr_core::coordinator::Event;
 use pgr_core::coordinator::message::{self, Message};
+use pgr_core::coordinator::{Event, Outcome};
 use pgr_core::gcs::{self, Delivery};
 use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
 use pgr_core::locks::directory::Order;
@@ -34,6 +34,7 @@ const STEPS: usize = 2500;
 pub struct World {
     rng: Rng,
     plant: Plant,
+    variant: Variant,
     setup: Setup,
     members: Vec<Member>,
     /// For each member, the steps for which it stands still, and how quick it is otherwise.
@@ -57,6 +58,8 @@ pub struct World {
     /// By xid, also after a crash of their member.
     sent: BTreeMap<u64, Committed>,
     prepared: Vec<u64>,
+    /// The GIDs at which foreign commits have pinned their keys, by xid.
+    held: BTreeMap<u64, Option<Gid>>,
     /// The table of the schema change that is under way, and its xid.
     locked: Option<(u32, u64)>,
     /// The GID of each table's last schema change.
@@ -68,7 +71,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, plant: Plant, always_upgrades: bool) -> World {
+    pub fn new(seed: u64, plant: Plant, variant: Variant) -> World {
         let mut rng = Rng::new(seed);
         let parameters = GroupParameters {
             checkpoint_messages: rng.pick(&[2, 10, 1000]),
@@ -80,7 +83,7 @@ impl World {
             non_voter: rng.per_mille(200).then_some(MemberId(2)),
         };
         let is_sudden = plant == Plant::RuleBeginsWithoutNewRoster;
-        let is_upgraded = rng.per_mille(200) && !is_sudden || always_upgrades;
+        let is_upgraded = rng.per_mille(200) && !is_sudden || variant == Variant::Upgraded;
         let birth = match is_upgraded {
             true => Vec::new(),
             false => Birth::default().checkpoint(&parameters),
@@ -101,6 +104,7 @@ impl World {
             unstamped: u64::from(is_sudden) * rng.between(20, 100),
             rng,
             plant,
+            variant,
             setup,
             is_upgraded,
             log: Vec::new(),
@@ -108,6 +112,7 @@ impl World {
             last_xid: 0,
             sent: BTreeMap::new(),
             prepared: Vec::new(),
+            held: BTreeMap::new(),
             locked: None,
             indexes: BTreeMap::new(),
             reshapes: BTreeMap::new(),
@@ -364,6 +369,16 @@ impl World {
         let xid = match PinStep::of(changeset) {
             _ if gid.is_none() => return,
             Some(PinStep::Prepare { .. }) => return self.prepared.push(xid),
+            Some(PinStep::Hold { .. }) => return self.held.extend([(xid, gid)]),
+            Some(PinStep::Use {}) => {
+                let (since, own) = (self.held.remove(&xid).flatten(), &self.sent[&xid]);
+                let is_between = |other: &&Committed| other.gid > since;
+                let mut between = self.committed.iter().filter(is_between);
+                if between.any(|other| own.has_read_what(other)) {
+                    self.happened.push("late foreign commit");
+                }
+                xid
+            }
             Some(PinStep::Decide { name, .. }) => {
                 self.happened.push("commit prepared");
                 let xid = u64::from_le_bytes(name.try_into().expect("an xid"));
@@ -390,10 +405,15 @@ impl World {
         let index = self.indexes.get(&table).copied().unwrap_or_default();
         let is_locked = self.locked.is_some_and(|(locked, _)| locked == table);
         if own.is_sent {
-            if member.outcomes.remove(&own.xid).is_some() {
+            if let Some(outcome) = member.outcomes.remove(&own.xid) {
+                if own.kind == Kind::Foreign && matches!(outcome, Outcome::BarrierReached { .. }) {
+                    (own.kind, own.is_sent) = (Kind::Pinned, false);
+                    own.steps = vec![Step::Pause; self.rng.pick(&[0, 8, 30])].into();
+                    self.clients[client] = Some(own);
+                }
                 return;
             }
-            if self.rng.per_mille(2) {
+            if own.kind != Kind::Foreign && self.rng.per_mille(2) {
                 let (worker, ticket) = (slot, own.xid);
                 return member.step(Event::Abandon { worker, ticket });
             }
@@ -449,6 +469,11 @@ impl World {
         let (flags, step) = match own.kind {
             Kind::Schema => (FLAG_SCHEMA, None),
             Kind::Prepared => (FLAG_PINS | may_be_late, Some(prepare_step(own.xid))),
+            Kind::Foreign => {
+                let flags = FLAG_PINS | FLAG_DETACHED | may_be_late;
+                (flags, Some(PinStep::Hold { xid: own.xid }))
+            }
+            Kind::Pinned => (FLAG_PINS | may_be_late, Some(PinStep::Use {})),
             _ => (may_be_late, None),
         };
         let is_hidden = self.plant == Plant::OpenQuestionsAreNotOvertaken && is_asked;
@@ -483,6 +508,7 @@ impl World {
             return transaction::multicast(member, who, kind, std::iter::empty(), Some(step));
         }
         let kind = match self.rng.below(self.kinds) {
+            0..=5 if self.variant == Variant::Foreign && member.token() != 0 => Kind::Foreign,
             0..=19 => Kind::Writer,
             20..=28 => Kind::Reader,
             29..=31 => Kind::Prepared,
@@ -547,7 +573,9 @@ impl World {
     fn steps(&mut self, kind: Kind) -> VecDeque<Step> {
         let (rng, rows) = (&mut self.rng, self.rows);
         let (reads, writes) = match kind {
-            Kind::Writer | Kind::Prepared => (rng.below(3), rng.pick(&[1, 1, 1, 2])),
+            Kind::Writer | Kind::Prepared | Kind::Foreign => {
+                (rng.below(3), rng.pick(&[1, 1, 1, 2]))
+            }
             _ => (rng.between(2, 3), 0),
         };
         // Some outlast the last transaction of an earlier release.
