@@ -10,6 +10,8 @@ pub enum Sessions {
     Waiting,
     /// They lock rows at COMMIT, have `eventual` reads, and take ranges of sequences.
     Optimistic,
+    /// The defaults, in a database that has a reader of snapshots.
+    WithEarlyIds,
 }
 
 /// Where the clients of a group are.
@@ -48,6 +50,9 @@ impl Contender {
             Contender::LocalLocks => "baseline with local locks, on all".into(),
             Contender::Group(Sessions::Waiting, writers) => {
                 format!("group, on {writers:?}").to_lowercase()
+            }
+            Contender::Group(Sessions::WithEarlyIds, writers) => {
+                format!("early ids, on {writers:?}").to_lowercase()
             }
             Contender::Group(Sessions::Optimistic, writers) => {
                 format!("optimistic, on {writers:?}").to_lowercase()
@@ -91,7 +96,13 @@ impl Case {
     pub fn has_quotas(&self) -> bool {
         matches!(
             self.set,
-            "zones" | "regions" | "baseline" | "one member" | "optimistic" | "local locks"
+            "zones"
+                | "regions"
+                | "baseline"
+                | "one member"
+                | "optimistic"
+                | "local locks"
+                | "early ids"
         )
     }
 
@@ -102,6 +113,7 @@ impl Case {
             "local locks" => (5, 5),
             // The difference is smaller than what one run of autovacuum costs.
             "baseline" => (7, 3),
+            "early ids" => (5, 3),
             _ => (3, 3),
         }
     }
@@ -125,12 +137,17 @@ pub fn all() -> Vec<Case> {
     let mut cases = Vec::new();
     for (set, round_trip_ms) in [("zones", 2), ("regions", 20)] {
         cases.extend(Load::EVERYDAY.map(|load| case(set, round_trip_ms, load, 24, &spread)));
+        cases.extend([Load::Simple, Load::Orders].map(|load| Case {
+            contenders: vec![all, Group(Sessions::WithEarlyIds, All)],
+            ..case("early ids", round_trip_ms, load, 24, &[])
+        }));
     }
     for round_trip_ms in [2, 20]
         .into_iter()
         .filter(|_| baseline_programs().is_some())
     {
-        cases.extend(Load::EVERYDAY.map(|load| Case {
+        let loads = Load::EVERYDAY.into_iter().chain([Load::Select]);
+        cases.extend(loads.map(|load| Case {
             contenders: vec![Contender::Baseline, all],
             ..case("baseline", round_trip_ms, load, 24, &[])
         }));

@@ -103,12 +103,21 @@ fn prepare<'h>(
             for line in support::OPTIMISTS.lines() {
                 let (name, _) = line.split_once(' ').expect("a setting");
                 let change = match sessions {
-                    Sessions::Waiting => format!("RESET {name}"),
+                    Sessions::Waiting | Sessions::WithEarlyIds => format!("RESET {name}"),
                     Sessions::Optimistic => format!("SET {line}"),
                 };
                 sql(&hosts.members[0], &format!("ALTER DATABASE app {change}"));
             }
-            let range = if sessions == Sessions::Waiting { 0 } else { 32 };
+            let ids = match sessions {
+                Sessions::WithEarlyIds => "SELECT pg_current_snapshot()",
+                _ => "SELECT pg_replication_end_early_xids()",
+            };
+            sql(&hosts.members[0], ids);
+            let range = if sessions == Sessions::Optimistic {
+                32
+            } else {
+                0
+            };
             let set = format!("ALTER SYSTEM SET replication_sequence_range = {range} FOR GROUP");
             sql(&hosts.members[0], &set);
             let one = |place: usize| std::slice::from_ref(&hosts.members[place % 3]);
