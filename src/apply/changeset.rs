@@ -6,10 +6,10 @@ use super::mailbox::Request;
 use super::read_ahead::Window;
 use super::row_change::{Change, Run};
 use super::rows::NewRow;
-use super::{databases, exports, failover, row_check, sequences};
+use super::{databases, exports, failover, messages, row_check, sequences};
 use crate::capture::message::{
-    CHECKS, CONFIGURATION, DATABASES, EXPORTS, FAILOVER_SLOTS, FROZEN, INDEX_OIDS, MAINTENANCE,
-    NOTIFIER, ROLES, TAKEOVER,
+    CHECKS, CONFIGURATION, DATABASES, EXPORTS, FAILOVER_SLOTS, FROZEN, INDEX_OIDS, LONE,
+    MAINTENANCE, NOTIFIER, ROLES, TAKEOVER,
 };
 use crate::member::template_copier;
 use crate::pg::guard::{Result, internal};
@@ -269,6 +269,10 @@ impl<'c> EntryApplier<'c> {
                     failover::handle(content, header, gid)
                 })
             }
+            Entry::Message { prefix, content } if prefix == LONE => {
+                let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
+                messages::handle(content, header, gid)
+            }
             Entry::Message { prefix, content } if prefix == EXPORTS => {
                 let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
                 exports::handle(content, header, gid)
@@ -285,7 +289,9 @@ impl<'c> EntryApplier<'c> {
                 singleton::note_takeover(header.origin, gid);
                 Ok(())
             }
-            Entry::Message { prefix, content } => transaction::emit_message(prefix, content),
+            Entry::Message { prefix, content } => {
+                transaction::emit_message(prefix, content, true).map(drop)
+            }
             Entry::LargeObject { oid, owner, acl } => {
                 beside_rows(memory, METADATA, relation, || {
                     large_object::set(oid.0, owner, acl)
@@ -354,6 +360,7 @@ fn may_change_database(entry: &Entry<'_>) -> bool {
             EXPORTS,
             FAILOVER_SLOTS,
             GROUP_XIDS,
+            LONE,
             ROLES,
             TAKEOVER,
         ]

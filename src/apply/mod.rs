@@ -13,6 +13,7 @@ mod index_entries;
 pub mod keyless;
 mod mailbox;
 pub mod maintenance_worker;
+mod messages;
 pub mod new_version;
 mod orphans;
 mod postponed;

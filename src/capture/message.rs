@@ -35,6 +35,9 @@ pub const FROZEN: &CStr = c"postgres_r frozen rows";
 /// Prefix of the message that a singleton takes over (`worker/singleton.rs`). No session can send
 /// one.
 pub const TAKEOVER: &CStr = c"postgres_r takeover";
+/// Prefix of a non-transactional message for logical decoding (`worker/messages.rs`). No session
+/// can send one.
+pub const LONE: &CStr = c"postgres_r lone message";
 
 /// Whether messages with this prefix are between members only.
 #[must_use]
@@ -51,6 +54,7 @@ pub fn is_reserved(prefix: &CStr) -> bool {
         EXPORTS,
         NOTIFIER,
         FROZEN,
+        LONE,
         pins::PREFIX,
         xact_log::message::PREFIX,
     ]

@@ -4,10 +4,10 @@ use crate::capture::{change, large_object, message, roles, row_locks, table_lock
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::heap::{self, Slot};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::sys;
+use crate::pg::{decoding, sys};
 use crate::worker::foreign;
 use crate::worker::locks::{catalog_rows, rows};
-use crate::worker::{self, group_xid, large, unlogged};
+use crate::worker::{self, group_xid, large, messages, unlogged};
 use pgr_core::changeset::entry::TruncateOptions;
 use std::ffi::{CStr, c_char, c_int};
 
@@ -166,4 +166,27 @@ unsafe extern "C" fn pgr_do_capture_message(
         )
     };
     capture_write(|| message::message(prefix, content));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_orders_message(
+    prefix: *const c_char,
+    content: *const c_char,
+    size: usize,
+    flushes: bool,
+    lsn: *mut u64,
+) -> bool {
+    // SAFETY: PostgreSQL passes a C string, a buffer of this size, and a variable.
+    let (prefix, content, lsn) = unsafe {
+        let content = std::slice::from_raw_parts(content.cast(), size);
+        (CStr::from_ptr(prefix), content, &mut *lsn)
+    };
+    boundary(|| {
+        let Some(place) = messages::send(prefix, content)? else {
+            return Ok(false);
+        };
+        *lsn = place.lsn;
+        flushes.then(|| decoding::flush(place.lsn)).transpose()?;
+        Ok(true)
+    })
 }

@@ -1,10 +1,11 @@
 //! Replication slots and logical decoding; see `postgres_r_failover.h`.
 
-use crate::commands::failover_slots;
-use crate::pg::decoding::RawRecord;
+use crate::commands::{failover_slots, group_xids};
+use crate::pg::decoding::{self, RawRecord};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::sys;
 use crate::utility::failover::{self, consumer, lsns};
+use crate::worker::group_xid;
 use std::ffi::{CStr, c_char, c_int};
 
 /// This process uses a failover slot for a consumer.
@@ -35,8 +36,25 @@ extern "C" fn pgr_do_reads_lsn(lsn: u64) -> u64 {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_do_emitted_message(lsn: u64, is_transactional: bool) {
-    boundary_nofail(|| lsns::emitted(lsn, is_transactional));
+extern "C" fn pgr_do_emitted_message(lsn: u64, is_transactional: bool) -> u64 {
+    boundary_nofail(|| lsns::emitted(lsn, is_transactional))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_own_lsn(value: u64) -> u64 {
+    boundary(|| lsns::in_files(value))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_relates_lsns(a: *mut u64, b: *mut u64) {
+    // SAFETY: PostgreSQL passes two variables.
+    let (a, b) = unsafe { (&mut *a, &mut *b) };
+    [*a, *b] = boundary_nofail(|| lsns::operands([*a, *b]));
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_decoded_xid(xid: u32) -> u32 {
+    boundary(|| group_xids::xmin(xid, false))
 }
 
 #[unsafe(no_mangle)]
@@ -107,9 +125,13 @@ extern "C" fn pgr_slot_advances(wanted: u64, lsn: u64) -> u64 {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_slot_decodes(context: *mut sys::LogicalDecodingContext) {
-    boundary(consumer::decodes);
+    if decoding::translates() {
+        boundary(consumer::decodes);
+    } else if !boundary_nofail(|| !decoding::is_in_recovery() && group_xid::is_on()) {
+        return;
+    }
     // SAFETY: PostgreSQL passes a new context; raises nothing.
-    unsafe { sys::pgr_shim_show_positions(context) };
+    unsafe { sys::pgr_shim_wrap_output(context) };
 }
 
 #[unsafe(no_mangle)]

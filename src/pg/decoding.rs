@@ -34,7 +34,7 @@ impl RawRecord {
             sys::RECORD_LABEL if raw.group == group.0 => Record::Label(raw.xid, gid),
             sys::RECORD_PREPARE => Record::Prepare(raw.xid, is_ours),
             sys::RECORD_ROLLBACK => Record::Rollback(raw.xid, is_ours),
-            sys::RECORD_MESSAGE if is_ours => Record::Message,
+            sys::RECORD_MESSAGE => Record::Message(raw.xid, is_ours),
             _ => Record::Other,
         };
         (record, raw.end)
@@ -122,15 +122,30 @@ pub fn set_translates(translates: bool) {
     unsafe { sys::pgr_translates = translates };
 }
 
-/// Sets what the output plugin is shown of the next record.
-pub fn set_output(output: Output) {
+/// What [`set_translates`] has said.
+#[must_use]
+pub fn translates() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_translates }
+}
+
+/// Whether this server's WAL is fit for logical decoding.
+#[must_use]
+pub fn is_possible() -> bool {
+    // SAFETY: a setting, which never changes.
+    unsafe { sys::wal_level }.cast_unsigned() >= sys::WAL_LEVEL_LOGICAL
+}
+
+/// Sets what the output plugin is shown of the next record. `prepared_xid` is the id of a
+/// transaction that the group has prepared, or 0.
+pub fn set_output(output: Output, prepared_xid: u32) {
     let positions = sys::PgrOutput {
         begin: output.begin,
         last_change: output.last_change,
         prepared: output.prepared,
         commit: output.commit,
         end: output.end,
-        xid: output.xid,
+        xid: prepared_xid,
     };
     // SAFETY: sets a variable of this process.
     unsafe { sys::pgr_shim_set_output(positions) }

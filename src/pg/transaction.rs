@@ -75,11 +75,13 @@ pub fn xid() -> Result<u64> {
     Ok(xid)
 }
 
-/// Writes a transactional message for logical decoding.
-pub fn emit_message(prefix: &CStr, content: &[u8]) -> Result<()> {
+/// Writes a message for logical decoding. Returns the end of its record.
+pub fn emit_message(prefix: &CStr, content: &[u8], is_transactional: bool) -> Result<u64> {
     let (bytes, size) = (content.as_ptr().cast(), content.len());
     // SAFETY: a C string, and bytes with their number, which are copied.
-    guard::call0(|e| unsafe { sys::pgr_shim_emit_message(prefix.as_ptr(), bytes, size, e) })
+    guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_emit_message(prefix.as_ptr(), bytes, size, is_transactional, out, e)
+    })
 }
 
 /// Whether the transaction has effects on its session that a changeset doesn't carry: settings,

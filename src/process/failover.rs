@@ -13,6 +13,7 @@ use pgr_core::failover::wal::{WalPoint, WalSearch};
 use pgr_core::ids::Gid;
 use pgr_core::shmem::SlotNo;
 use pgr_core::shmem::failover::FailoverSlots;
+use pgr_core::shmem::places::Places;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 /// The slots in shared memory.
@@ -92,6 +93,11 @@ pub fn reading(role: u32, lsn: Lsn) -> Option<Reading> {
     found.into_iter().flatten().reduce(Reading::earliest)
 }
 
+/// Uses the places of the positions that sessions have got as the current LSN.
+pub fn with_places<T>(work: impl FnOnce(&Places) -> T) -> T {
+    shmem::with_state_lock(|| work(&shared().places))
+}
+
 /// Lets the keeper of the copies look at them.
 pub fn wake_keeper() {
     if let keeper @ 1.. = shared().keeper.load(SeqCst) {
@@ -144,8 +150,8 @@ pub fn flush() -> Result<Gid> {
     Ok(logged)
 }
 
-/// Tells readers of WAL the GID of the PREPARE or ROLLBACK PREPARED that follows. Called at its
-/// turn.
+/// Tells readers of WAL the GID of the PREPARE, ROLLBACK PREPARED or message that follows. Called
+/// at its turn.
 pub fn label(xid: u32, gid: Gid) -> Result<()> {
     decoding::label(xid, shmem::group().id(), gid)
 }

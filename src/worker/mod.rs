@@ -21,6 +21,7 @@ pub mod large;
 pub mod last_commit;
 pub mod locks;
 pub mod login;
+pub mod messages;
 pub mod optimistic;
 pub mod outcome;
 pub mod outgoing;

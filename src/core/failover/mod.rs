@@ -2,6 +2,7 @@
 //! a member's WAL and GIDs. See `README.md`.
 
 pub mod mark;
+pub mod message;
 pub mod position;
 pub mod registry;
 pub mod table_sync;

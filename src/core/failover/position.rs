@@ -29,6 +29,14 @@ pub const fn gid(value: u64) -> Option<Gid> {
     }
 }
 
+/// What a session gets as the current LSN. It is a position that a consumer reaches only with all
+/// GIDs that have `passed`. If the session's snapshot is older, it is one at which no transaction
+/// ends, so that it is never mistaken for a subscriber's start.
+#[must_use]
+pub fn current(Reading { seen, passed }: Reading) -> u64 {
+    after(passed) + u64::from(seen < passed)
+}
+
 /// Whether a value lies beyond all positions, as `FFFFFFFF/FFFFFFFF` does.
 #[must_use]
 pub const fn is_beyond_all(value: u64) -> bool {
@@ -79,14 +87,13 @@ pub struct Output {
     pub commit: u64,
     /// The position after the transaction's commit.
     pub end: u64,
-    /// For a transaction that the group has prepared, the XID that the plugin is shown in place of
-    /// this member's; otherwise 0.
-    pub xid: u32,
+    /// For a transaction that the group has prepared, the GID of its PREPARE.
+    pub prepare: Option<Gid>,
 }
 
 impl Output {
-    /// The output for a record that has no GID, and follows the GID `passed`. Confirming its
-    /// positions confirms nothing beyond `passed`.
+    /// The output for a record that is no transaction, and has or follows the GID `passed`.
+    /// Confirming its positions confirms nothing beyond `passed`.
     #[must_use]
     pub const fn between(passed: Gid) -> Output {
         let at = after(passed);
@@ -96,7 +103,7 @@ impl Output {
             prepared: at,
             commit: at,
             end: at,
-            xid: 0,
+            prepare: None,
         }
     }
 
@@ -112,17 +119,24 @@ impl Output {
             prepared: end - 2,
             commit: end - 1,
             end,
-            xid: 0,
+            prepare: None,
         }
     }
 
-    /// Sets the XID for a transaction that was prepared at this GID. A subscriber names a prepared
-    /// transaction by its XID, and may get its COMMIT PREPARED or ROLLBACK PREPARED from another
-    /// member. So the XID is derived from the GID, and is the same on all members.
+    /// The same for a transaction that was prepared at this GID.
     #[must_use]
     pub const fn prepared_at(self, gid: Gid) -> Output {
-        const FIRST_NORMAL: u64 = 3;
-        let xid = (gid.0 % ((1 << 32) - FIRST_NORMAL) + FIRST_NORMAL) as u32;
-        Output { xid, ..self }
+        Output {
+            prepare: Some(gid),
+            ..self
+        }
     }
+}
+
+/// The id that [`crate::release::PREVIOUS`] shows for a transaction that was prepared at this GID.
+/// A subscriber names the transaction by that, and must get its end under the same one.
+#[must_use]
+pub const fn previous_xid(prepare: Gid) -> u32 {
+    const FIRST_NORMAL: u64 = 3;
+    (prepare.0 % ((1 << 32) - FIRST_NORMAL) + FIRST_NORMAL) as u32
 }

@@ -83,7 +83,11 @@ fn wal(turns: &[Turn], noise: &[u8]) -> Wal {
             Turn::Rollback => two_phase(Record::Rollback(xid, true)),
         } {
             records.push(record);
-            let own = [Record::Other, Record::Prepare(1, false), Record::Message];
+            let own = [
+                Record::Other,
+                Record::Prepare(1, false),
+                Record::Message(0, true),
+            ];
             let count = usize::from(*noise.next().expect("some noise"));
             records.extend(own.into_iter().take(count).map(|record| (record, None)));
         }
@@ -201,7 +205,7 @@ fn a_message_outside_of_transactions_is_kept_until_a_later_gid_is_consumed() {
     let records = [
         commit(1),
         Record::Other,
-        Record::Message,
+        Record::Message(0, true),
         Record::Other,
         commit(2),
         Record::Other,
@@ -226,6 +230,27 @@ fn a_message_outside_of_transactions_is_kept_until_a_later_gid_is_consumed() {
 }
 
 #[test]
+fn a_message_that_the_group_has_ordered_comes_once() {
+    let records = [
+        Record::Commit(Gid(1), None),
+        Record::Label(9, Gid(2)),
+        Record::Message(9, true),
+        Record::Commit(Gid(2), None),
+    ];
+    let wal: Wal = (records.into_iter().zip(1..))
+        .map(|(record, end)| (record, end, None))
+        .collect();
+    assert_eq!(search(&wal, Gid(1), Gid(1), 0, 2).lsn, 2);
+    assert_eq!(search(&wal, Gid(2), Gid(2), 0, 2).lsn, 4);
+    let mut trail = Trail::new(WalPoint {
+        lsn: 1,
+        gid: Gid(1),
+    });
+    let outputs = Vec::from_iter(wal.iter().map(|(record, end, _)| trail.read(*record, *end)));
+    assert_eq!(outputs[2].begin, position::after(Gid(2)));
+}
+
+#[test]
 fn a_rollback_names_the_position_and_the_xid_of_its_prepare() {
     let mut trail = Trail::new(WalPoint {
         lsn: 50,
@@ -239,7 +264,8 @@ fn a_rollback_names_the_position_and_the_xid_of_its_prepare() {
         [prepare.prepared, rollback.prepared],
         [position::after(Gid(3)); 2]
     );
-    assert_eq!([prepare.xid, rollback.xid], [6, 6]);
+    assert_eq!([prepare.prepare, rollback.prepare], [Some(Gid(3)); 2]);
+    assert_eq!(position::previous_xid(Gid(3)), 6);
     assert_eq!(rollback.end, position::after(Gid(6)));
 }
 

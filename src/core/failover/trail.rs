@@ -74,6 +74,7 @@ impl Trail {
             Event::Commit(gid, Some(first)) => Output::of(gid).prepared_at(first),
             Event::Prepare(gid) => prepared(Output::of(gid), gid),
             Event::Rollback(gid, Some(first)) => prepared(Output::of(gid), first),
+            Event::Message(gid) => Output::between(gid),
             Event::Local | Event::Silent => Output::between(passed),
         }
     }

@@ -1,8 +1,8 @@
 //! Finds GIDs in a member's WAL.
 //!
-//! A commit record carries its GID. The records of PREPARE and ROLLBACK PREPARED don't, so each is
-//! preceded by a label, a record that only names the GID. It is followed by the commit of an empty
-//! transaction with the same GID.
+//! A commit record carries its GID. The records of PREPARE, ROLLBACK PREPARED and of a
+//! non-transactional message don't, so each is preceded by a label, a record that only names the
+//! GID. It is followed by the commit of an empty transaction with the same GID.
 
 use super::position::Lsn;
 use crate::ids::Gid;
@@ -13,15 +13,16 @@ use std::collections::HashMap;
 pub enum Record {
     /// The commit of the transaction with this GID. The XID is given for COMMIT PREPARED.
     Commit(Gid, Option<u32>),
-    /// The next PREPARE or ROLLBACK PREPARED of this XID has this GID.
+    /// The next PREPARE, ROLLBACK PREPARED or message of this XID has this GID.
     Label(u32, Gid),
     /// PREPARE of this XID. The flag says whether the transaction is in the slot's database.
     Prepare(u32, bool),
     /// ROLLBACK PREPARED of this XID. The flag says whether the transaction is in the slot's
     /// database.
     Rollback(u32, bool),
-    /// A non-transactional logical decoding message in the slot's database.
-    Message,
+    /// A non-transactional logical decoding message, with the XID of its writer or 0. The flag says
+    /// whether it is in the slot's database.
+    Message(u32, bool),
     /// Anything else.
     Other,
 }
@@ -37,6 +38,8 @@ pub enum Event {
     /// The record rolls a prepared transaction back at the first GID. The second is the GID of its
     /// PREPARE, if the reader has seen that.
     Rollback(Gid, Option<Gid>),
+    /// The record is the non-transactional message with this GID.
+    Message(Gid),
     /// The record has no GID, but may have output, which no position stands for. So no slot may
     /// move past the record before a later GID is confirmed.
     Local,
@@ -49,7 +52,10 @@ impl Event {
     #[must_use]
     pub const fn gid(self) -> Option<Gid> {
         match self {
-            Event::Commit(gid, _) | Event::Prepare(gid) | Event::Rollback(gid, _) => Some(gid),
+            Event::Commit(gid, _)
+            | Event::Prepare(gid)
+            | Event::Rollback(gid, _)
+            | Event::Message(gid) => Some(gid),
             Event::Local | Event::Silent => None,
         }
     }
@@ -86,7 +92,7 @@ impl Labels {
             Record::Rollback(xid, is_ours) => label(xid).map_or(unlabelled(is_ours), |gid| {
                 Event::Rollback(gid, self.prepared.remove(&xid))
             }),
-            Record::Message => Event::Local,
+            Record::Message(xid, is_ours) => label(xid).map_or(unlabelled(is_ours), Event::Message),
             Record::Other => Event::Silent,
         }
     }

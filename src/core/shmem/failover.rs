@@ -3,6 +3,7 @@
 //!
 //! Only the counters and the processes may be used without a lock of the server.
 
+use super::places::Places;
 use super::readings::Readings;
 use super::sync::Ordering::SeqCst;
 use super::sync::{Array, AtomicU32, AtomicU64};
@@ -35,6 +36,8 @@ pub struct FailoverSlots {
     pub settled: AtomicU64,
     /// The LSNs that consumers may give to the slots.
     pub readings: Readings,
+    /// The positions that sessions have got in place of LSNs.
+    pub places: Places,
     /// Counts the changes of the list.
     version: AtomicU64,
     count: AtomicU32,

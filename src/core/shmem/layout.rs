@@ -89,6 +89,8 @@ pub struct ProcSlot {
     pub met_otherwise: AtomicU64,
     /// 1 if it counts as having met all that shows at its next output. Written likewise.
     pub meets_shown: AtomicU32,
+    /// The end in WAL of its last non-transactional message. Written by the helper that logs that.
+    pub message_lsn: AtomicU64,
     /// The news that it waits for.
     pub watched: Watched,
     /// Whether it sleeps in a wait of this library. Written by the process.

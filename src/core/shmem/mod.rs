@@ -21,6 +21,7 @@ pub mod maintenance_delay;
 pub mod members;
 pub mod pacer;
 pub mod part;
+pub mod places;
 pub mod ranges;
 pub mod readers;
 pub mod readings;

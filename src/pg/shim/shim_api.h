@@ -664,6 +664,7 @@ extern void pgr_shim_wake_sessions(void);
 
 /* shim_session.c */
 extern int	pgr_shim_emit_message(const char *prefix, const char *content, Size size,
+								  bool transactional, uint64 *out,
 								  ErrorData **edata);
 extern int	pgr_shim_keeps_session_state(bool *out, ErrorData **edata);
 extern int	pgr_shim_pass_xids(int count, ErrorData **edata);
@@ -1020,7 +1021,7 @@ typedef struct PgrOutput
 } PgrOutput;
 
 struct LogicalDecodingContext;
-extern void pgr_shim_show_positions(struct LogicalDecodingContext *ctx);
+extern void pgr_shim_wrap_output(struct LogicalDecodingContext *ctx);
 extern void pgr_shim_set_output(PgrOutput positions);
 
 /* shim_snapshots.c */

@@ -19,9 +19,9 @@
 
 int
 pgr_shim_emit_message(const char *prefix, const char *content, Size size,
-					  ErrorData **edata)
+					  bool transactional, uint64 *out, ErrorData **edata)
 {
-	PGR_GUARD(edata, LogLogicalMessage(prefix, content, size, true, false));
+	PGR_GUARD(edata, *out = LogLogicalMessage(prefix, content, size, transactional, false));
 }
 
 /* Does the transaction hold this advisory lock, and not only its session? */

@@ -1,5 +1,6 @@
 /*
- * Shows an output plugin positions in place of LSNs.
+ * Shows an output plugin the IDs of the group in place of XIDs, and for a
+ * failover slot positions in place of LSNs.
  *
  * These functions stand between the reorder buffer and its callbacks, which
  * take the location of each write from the same fields as plugins do.  The
@@ -8,10 +9,15 @@
 #include "shim.h"
 
 #include "replication/logical.h"
+#include "replication/postgres_r_failover.h"
 #include "replication/reorderbuffer.h"
 
 /* A process decodes one slot at a time. */
 static bool is_two_phase;
+
+/* The last XID that was translated, and the result. */
+static TransactionId known_xid;
+static TransactionId known_id;
 
 /* What these functions stand in for. */
 static ReorderBuffer inner;
@@ -37,8 +43,30 @@ next_change(void)
 	return shown_change;
 }
 
+/*
+ * A transaction that is sent in several parts must keep one ID.  Before its
+ * turn it has none of the group, and a slot of one member does not know which
+ * release has sent its PREPARE.
+ */
+static TransactionId
+shown_xid(ReorderBufferTXN *txn, bool is_streamed)
+{
+	if (is_two_phase && TransactionIdIsValid(shown.xid))
+		return shown.xid;
+	if (is_streamed || rbtxn_is_prepared(txn))
+		return txn->xid;
+	if (known_xid != txn->xid)
+	{
+		known_id = pgr_decoded_xid(txn->xid);
+		known_xid = txn->xid;
+	}
+	return known_id;
+}
+
+#define POSITION(position, lsn) (pgr_translates ? (position) : (lsn))
+
 /* Makes a call while the transaction seems to end at "end", and a change to be the next one. */
-#define SHOW(txn, final, end, change_lsn, call) \
+#define SHOW(txn, is_streamed, final, end, change_lsn, call) \
 	do { \
 		TransactionId xid = (txn)->xid; \
 		XLogRecPtr	first_lsn = (txn)->first_lsn; \
@@ -46,13 +74,12 @@ next_change(void)
 		XLogRecPtr	end_lsn = (txn)->end_lsn; \
 		XLogRecPtr *changed = (change_lsn); \
 		XLogRecPtr	changed_lsn = changed != NULL ? *changed : InvalidXLogRecPtr; \
-		if (is_two_phase && TransactionIdIsValid(shown.xid)) \
-			(txn)->xid = shown.xid; \
-		(txn)->first_lsn = shown.begin; \
-		(txn)->final_lsn = (final); \
-		(txn)->end_lsn = (end); \
+		(txn)->xid = shown_xid(txn, is_streamed); \
+		(txn)->first_lsn = POSITION(shown.begin, first_lsn); \
+		(txn)->final_lsn = POSITION(final, final_lsn); \
+		(txn)->end_lsn = POSITION(end, end_lsn); \
 		if (changed != NULL) \
-			*changed = next_change(); \
+			*changed = POSITION(next_change(), changed_lsn); \
 		PG_TRY(); \
 		{ \
 			call; \
@@ -69,27 +96,28 @@ next_change(void)
 		PG_END_TRY(); \
 	} while (0)
 
-#define COMMITTED(txn, call) SHOW(txn, shown.commit, shown.end, NULL, call)
-#define PREPARED(txn, call) SHOW(txn, shown.prepared - 1, shown.prepared, NULL, call)
-#define CHANGED(txn, change, call) SHOW(txn, shown.commit, shown.end, &(change)->lsn, call)
+#define COMMITTED(txn, change_lsn, call) SHOW(txn, false, shown.commit, shown.end, change_lsn, call)
+#define STREAMED(txn, change_lsn, call) SHOW(txn, true, shown.commit, shown.end, change_lsn, call)
+#define PREPARED(txn, change_lsn, call) \
+	SHOW(txn, false, shown.prepared - 1, shown.prepared, change_lsn, call)
 
 static void
 begin(ReorderBuffer *rb, ReorderBufferTXN *txn)
 {
-	COMMITTED(txn, inner.begin(rb, txn));
+	COMMITTED(txn, NULL, inner.begin(rb, txn));
 }
 
 static void
 begin_prepare(ReorderBuffer *rb, ReorderBufferTXN *txn)
 {
-	PREPARED(txn, inner.begin_prepare(rb, txn));
+	PREPARED(txn, NULL, inner.begin_prepare(rb, txn));
 }
 
 static void
 rollback_prepared(ReorderBuffer *rb, ReorderBufferTXN *txn, XLogRecPtr prepare_end_lsn,
 				  TimestampTz prepare_time)
 {
-	COMMITTED(txn, inner.rollback_prepared(rb, txn, shown.prepared, prepare_time));
+	COMMITTED(txn, NULL, inner.rollback_prepared(rb, txn, shown.prepared, prepare_time));
 }
 
 /* Callbacks that come in several kinds with the same arguments. */
@@ -97,47 +125,47 @@ rollback_prepared(ReorderBuffer *rb, ReorderBufferTXN *txn, XLogRecPtr prepare_e
 	static void \
 	callback(ReorderBuffer *rb, ReorderBufferTXN *txn, XLogRecPtr lsn) \
 	{ \
-		AS(txn, inner.callback(rb, txn, position)); \
+		AS(txn, NULL, inner.callback(rb, txn, POSITION(position, lsn))); \
 	}
-#define OF_CHANGE(callback) \
+#define OF_CHANGE(callback, AS) \
 	static void \
 	callback(ReorderBuffer *rb, ReorderBufferTXN *txn, Relation relation, \
 			 ReorderBufferChange *change) \
 	{ \
-		CHANGED(txn, change, inner.callback(rb, txn, relation, change)); \
+		AS(txn, &change->lsn, inner.callback(rb, txn, relation, change)); \
 	}
-#define OF_TRUNCATE(callback) \
+#define OF_TRUNCATE(callback, AS) \
 	static void \
 	callback(ReorderBuffer *rb, ReorderBufferTXN *txn, int count, Relation relations[], \
 			 ReorderBufferChange *change) \
 	{ \
-		CHANGED(txn, change, inner.callback(rb, txn, count, relations, change)); \
+		AS(txn, &change->lsn, inner.callback(rb, txn, count, relations, change)); \
 	}
-#define OF_MESSAGE(callback) \
+#define OF_MESSAGE(callback, AS) \
 	static void \
 	callback(ReorderBuffer *rb, ReorderBufferTXN *txn, XLogRecPtr lsn, bool transactional, \
 			 const char *prefix, Size size, const char *text) \
 	{ \
-		lsn = next_change(); \
+		lsn = POSITION(next_change(), lsn); \
 		if (txn == NULL) \
 			inner.callback(rb, txn, lsn, transactional, prefix, size, text); \
 		else \
-			COMMITTED(txn, inner.callback(rb, txn, lsn, transactional, prefix, size, text)); \
+			AS(txn, NULL, inner.callback(rb, txn, lsn, transactional, prefix, size, text)); \
 	}
 
 AT_POSITION(commit, COMMITTED, shown.commit)
 AT_POSITION(commit_prepared, COMMITTED, shown.commit)
-AT_POSITION(stream_commit, COMMITTED, shown.commit)
+AT_POSITION(stream_commit, STREAMED, shown.commit)
 AT_POSITION(prepare, PREPARED, shown.prepared - 1)
-AT_POSITION(stream_start, COMMITTED, shown_change)
-AT_POSITION(stream_stop, COMMITTED, shown_change)
-AT_POSITION(stream_abort, COMMITTED, shown_change)
-OF_CHANGE(apply_change)
-OF_CHANGE(stream_change)
-OF_TRUNCATE(apply_truncate)
-OF_TRUNCATE(stream_truncate)
-OF_MESSAGE(message)
-OF_MESSAGE(stream_message)
+AT_POSITION(stream_start, STREAMED, shown_change)
+AT_POSITION(stream_stop, STREAMED, shown_change)
+AT_POSITION(stream_abort, STREAMED, shown_change)
+OF_CHANGE(apply_change, COMMITTED)
+OF_CHANGE(stream_change, STREAMED)
+OF_TRUNCATE(apply_truncate, COMMITTED)
+OF_TRUNCATE(stream_truncate, STREAMED)
+OF_MESSAGE(message, COMMITTED)
+OF_MESSAGE(stream_message, STREAMED)
 
 /* What only this member has prepared is decoded at its commit: no other member could finish it. */
 static bool
@@ -155,13 +183,12 @@ update_progress(LogicalDecodingContext *ctx, XLogRecPtr lsn, TransactionId xid, 
 }
 
 void
-pgr_shim_show_positions(LogicalDecodingContext *ctx)
+pgr_shim_wrap_output(LogicalDecodingContext *ctx)
 {
 	ReorderBuffer *rb = ctx->reorder;
 
-	/* What is sent before its PREPARE would have this member's XID. */
-	is_two_phase = ctx->twophase;
-	ctx->streaming &= !is_two_phase;
+	is_two_phase = pgr_translates && ctx->twophase;
+	known_xid = InvalidTransactionId;
 
 	inner = *rb;
 	rb->begin = begin;
@@ -169,6 +196,12 @@ pgr_shim_show_positions(LogicalDecodingContext *ctx)
 	rb->apply_truncate = apply_truncate;
 	rb->commit = commit;
 	rb->message = message;
+	if (!pgr_translates)
+		return;
+
+	/* What is sent before its PREPARE would have this member's XID. */
+	ctx->streaming &= !is_two_phase;
+
 	rb->begin_prepare = begin_prepare;
 	rb->prepare = prepare;
 	rb->commit_prepared = commit_prepared;

@@ -101,6 +101,7 @@ pgr_shim_wal_record(XLogReaderState *reader)
 			if (message->transactional)
 				break;
 			out.kind = RECORD_MESSAGE;
+			out.xid = XLogRecGetXid(reader);
 			out.database = message->dbId;
 			break;
 	}

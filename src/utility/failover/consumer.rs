@@ -10,15 +10,16 @@ use crate::pg::decoding::{self, RawRecord};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{elog, shmem, sys};
-use crate::process::failover;
 use crate::process::wait::{self, Topic};
+use crate::process::{failover, xact_log};
 use pgr_core::failover::mark::SlotMark;
 use pgr_core::failover::position::{self, Lsn, Reading};
 use pgr_core::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
 use pgr_core::failover::table_sync;
 use pgr_core::failover::trail::Trail;
-use pgr_core::failover::wal::WalPoint;
+use pgr_core::failover::wal::{Record, WalPoint};
 use pgr_core::ids::{Gid, GroupId};
+use pgr_core::xact_log::id;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 
@@ -106,7 +107,7 @@ fn acquired(value: u64) -> Result<Option<Acquired>> {
     let name = local.name.as_bytes();
     let mark = match failover::mark(&local)? {
         Some(mark) => mark,
-        None if position::gid(value).is_some() => {
+        None if lsns::own(value).is_none() => {
             let (value, title) = (position::text(value), title(name));
             return Err(PgError::new("22023", format!("{value} is no LSN of this server"))
                 .detail(format!("It is a position of a replication group, and {title} is no failover slot of one."))
@@ -239,14 +240,15 @@ impl Acquired {
 /// starts.
 pub fn streams(start: u64) -> Result<Lsn> {
     let Some(mut acquired) = acquired(start)? else {
-        return Ok(start);
+        return Ok(lsns::own(start).unwrap_or(start));
     };
     let (known, not_before) = match position::gid(start) {
         Some(gid) if gid > shmem::order().shown() => {
             let detail = "The replication group has not come that far.";
             return Err(no_position(&acquired.slot, start).detail(detail));
         }
-        Some(gid) => (gid, 0),
+        Some(gid) if start == position::after(gid) => (gid, 0),
+        Some(gid) => (meaning(start)?.map_or(gid, |reading| reading.seen), 0),
         None if acquired.mark.is_original && start <= acquired.slot.former_lsn => {
             (Gid::ZERO, start)
         }
@@ -264,6 +266,7 @@ pub fn streams(start: u64) -> Result<Lsn> {
 /// LSN at which the output starts, or 0 if the slot is not a failover slot.
 pub fn reads(upto: &mut u64, end_of_wal: &mut Lsn, consumes: bool) -> Result<Lsn> {
     let Some(mut acquired) = acquired(*upto)? else {
+        *upto = lsns::own(*upto).unwrap_or(*upto);
         return Ok(0);
     };
     acquired.check_ready(Gid::ZERO)?;
@@ -287,7 +290,7 @@ pub fn reads(upto: &mut u64, end_of_wal: &mut Lsn, consumes: bool) -> Result<Lsn
 /// PostgreSQL has clamped it to the end of WAL. Returns the LSN to which the slot moves.
 pub fn advances(wanted: u64, lsn: Lsn) -> Result<Lsn> {
     let Some(acquired) = acquired(wanted)? else {
-        return Ok(lsn);
+        return Ok(lsns::own(wanted).map_or(lsn, |own| own.min(lsn)));
     };
     let (id, gid) = (acquired.slot.id, acquired.bound(wanted)?);
     let consumed = failover::consumed(&acquired.slot);
@@ -320,14 +323,31 @@ pub fn decodes() -> Result<()> {
 /// Called before a record is decoded.
 pub fn record(record: RawRecord) -> Result<()> {
     let version = failover::shared().version();
-    let is_changed = with(|open| {
+    let (record, output, is_changed) = with(|open| {
         let (record, end) = record.seen_by(open.group, open.database);
-        decoding::set_output(open.trail.read(record, end));
         let checked = open.checked.as_mut();
-        checked.is_some_and(|checked| std::mem::replace(checked, version) != version)
-            || open.group != shmem::group().id()
+        let is_changed = checked
+            .is_some_and(|checked| std::mem::replace(checked, version) != version)
+            || open.group != shmem::group().id();
+        (record, open.trail.read(record, end), is_changed)
     });
+    let prepared_xid = match (record, output.prepare) {
+        (
+            Record::Prepare(xid, _) | Record::Rollback(xid, _) | Record::Commit(_, Some(xid)),
+            Some(gid),
+        ) => prepared_xid(xid, gid)?,
+        _ => 0,
+    };
+    decoding::set_output(output, prepared_xid);
     if is_changed { check_hold() } else { Ok(()) }
+}
+
+/// The id of a transaction that was prepared at this GID. It is the same on all members, which may
+/// send the PREPARE and its end.
+fn prepared_xid(xid: u32, prepare: Gid) -> Result<u32> {
+    let is_current = shmem::lock_state().is_exact_after(Gid(prepare.0 - 1));
+    let number = xact_log::number_of(xid)?.filter(|_| is_current);
+    Ok(number.map_or(position::previous_xid(prepare), id::xid))
 }
 
 /// Fails if another member has found this one absent, and has taken or dropped the slot.

@@ -1,14 +1,18 @@
-//! LSNs of members, which consumers read and then give to a failover slot.
+//! What a session gets as the current LSN, and what that stands for when it comes back.
 //!
-//! An LSN does not say which member's WAL it refers to. So it is accepted only if the consumer's
-//! role has read exactly this LSN on some member, which has then noted the GID that it stood for.
+//! In a database with a failover slot it is a position, because it will be compared with what a
+//! consumer has reached. Elsewhere it is an LSN, which does not say which member's WAL it refers to.
+//! So a slot accepts that only if the consumer's role has read exactly this LSN on some member,
+//! which has then noted the GID that it stood for.
 
-use crate::pg::guard::Result;
-use crate::pg::{decoding, group_locks, shmem, transaction};
-use crate::process::failover;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{decoding, group_locks, guc, shmem, transaction};
+use crate::process::{answers, failover, membership};
 use crate::worker::locks::ask;
+use crate::worker::messages;
 use pgr_core::codec::Codec;
-use pgr_core::failover::position::{Lsn, Reading};
+use pgr_core::failover::position::{self, Lsn, Reading};
+use pgr_core::failover::registry::Slot;
 use pgr_core::ids::Gid;
 use pgr_core::locks::survey::Scope;
 use std::cell::Cell;
@@ -38,10 +42,10 @@ pub fn flush_commits() -> Result<()> {
         .map(drop)
 }
 
-/// Called with the LSN that a session is about to get. Returns an LSN that lies after all commits
+/// Called with the LSN that a session is about to get. Returns a value that lies after all commits
 /// which the session can have seen. The given one may not, because replicated commits become
 /// visible before their WAL is flushed.
-pub fn reads(lsn: Lsn) -> Result<Lsn> {
+pub fn reads(lsn: Lsn) -> Result<u64> {
     if !failover::is_member() {
         return Ok(lsn);
     }
@@ -54,17 +58,76 @@ pub fn reads(lsn: Lsn) -> Result<Lsn> {
     }
     let passed = shmem::order().shown();
     failover::flush()?;
-    let lsn = lsn.max(decoding::flushed());
-    failover::note_reading(role(), lsn, reading(passed));
-    Ok(lsn)
+    let (lsn, reading) = (lsn.max(decoding::flushed()), reading(passed));
+    let value = shown(lsn, reading);
+    if value != position::after(passed) {
+        failover::note_reading(role(), value, reading);
+    }
+    Ok(value)
 }
 
-/// Called with the LSN of a logical decoding message. Consumers emit one to mark a place in the
-/// stream. As on one server, that place is before the commit of the message's own transaction.
-pub fn emitted(lsn: Lsn, is_transactional: bool) {
-    if failover::is_member() && !failover::shared().is_empty() {
-        let reading = reading(shmem::order().shown());
-        failover::note_message(role(), lsn, reading, is_transactional);
+/// Called with the LSN of a logical decoding message, and returns what the session gets. Consumers
+/// emit one to mark a place in the stream. As on one server, that place is before the commit of the
+/// message's own transaction.
+#[must_use]
+pub fn emitted(lsn: Lsn, is_transactional: bool) -> u64 {
+    if !failover::is_member() || failover::shared().is_empty() {
+        return lsn;
+    }
+    let ordered = messages::last().filter(|place| place.lsn == lsn);
+    let reading = reading(ordered.map_or_else(|| shmem::order().shown(), |place| place.gid));
+    // One that the group has not ordered follows the last GID, so only its LSN can name it.
+    let value = match is_transactional || ordered.is_some() {
+        true => shown(lsn, reading),
+        false => lsn,
+    };
+    if value != position::after(reading.passed) {
+        failover::note_message(role(), value, reading, is_transactional);
+    }
+    value
+}
+
+/// The value that stands for an LSN in this session.
+fn shown(lsn: Lsn, reading: Reading) -> u64 {
+    let is_here = |slot: &Slot| slot.database == membership::number();
+    if guc::keeps_slots_on_member()
+        || !membership::is_member()
+        || !failover::all().iter().any(is_here)
+    {
+        return lsn;
+    }
+    answers::meet_shown();
+    let position = position::current(reading);
+    failover::with_places(|places| places.add(position, lsn));
+    position
+}
+
+/// The place in this server's WAL of an LSN, or of a position that a session has lately got here.
+#[must_use]
+pub fn own(value: u64) -> Option<Lsn> {
+    match position::gid(value) {
+        Some(_) if failover::is_member() => failover::with_places(|places| places.find(value)),
+        Some(_) => None,
+        None => Some(value),
+    }
+}
+
+/// The same for a function about the files of WAL.
+pub fn in_files(value: u64) -> Result<Lsn> {
+    let unknown = || {
+        PgError::new("22023", format!("{} is no LSN of this server", position::text(value)))
+            .detail("It is a position of a replication group, which no session has lately read on this member.")
+            .hint("Read the LSN with \"replication_logical_slots\" set to \"member\".")
+    };
+    own(value).ok_or_else(unknown)
+}
+
+/// The operands of a comparison or a difference of LSNs.
+#[must_use]
+pub fn operands(values: [u64; 2]) -> [u64; 2] {
+    match failover::is_member() {
+        true => failover::with_places(|places| places.relate(values)),
+        false => values,
     }
 }
 

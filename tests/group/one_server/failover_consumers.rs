@@ -1,6 +1,6 @@
 //! Consumers that stream from a failover slot, and go on at another member.
 
-use super::failover_slots::{CREATE, LOGICAL, await_shown, shown, text};
+use super::failover_slots::{APART, CREATE, LOGICAL, await_shown, shown, text};
 use super::{crash, fails, number, run, session, whole};
 use local_group::server::{Server, StopMode, wait_for};
 use nix::sys::signal::Signal;
@@ -185,6 +185,42 @@ fn a_subscriber_gets_every_transaction_once_while_its_members_fail() {
         group.await_value(server, "SELECT count(*) FROM pg_replication_slots", 0);
     }
     group.assert_identical();
+}
+
+/// What a tool does that moves a table, and then drops the old one.
+#[test]
+fn a_subscriber_reaches_the_current_lsn_of_any_member_only_with_all_rows() {
+    let group = publisher("cdc-behind", 3, "");
+    let (subscriber, mut client) = subscribe(&group, "copy_data = false");
+    let reached = |lsn: &str| {
+        format!(
+            "SELECT coalesce(bool_or(latest_end_lsn >= '{lsn}'), false) FROM pg_stat_subscription"
+        )
+    };
+    for (member, kind) in [(1, "lsn"), (2, "flush_lsn"), (3, "insert_lsn")] {
+        let current = || {
+            text(
+                &mut group.client(member),
+                &format!("pg_current_wal_{kind}()"),
+            )
+        };
+        await_text(&mut client, &reached(&current()), "true");
+        let mut holder = subscriber.connect();
+        run(&mut holder, "BEGIN; LOCK events IN SHARE MODE");
+        group.execute(member % 3 + 1, "INSERT INTO events VALUES (1)");
+        let lsn = current();
+        let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+        await_text(&mut client, waits, "1");
+        assert_eq!(text(&mut client, &reached(&lsn)), "false");
+        let confirmed = format!("SELECT confirmed_flush_lsn >= '{lsn}' FROM pg_replication_slots");
+        assert_eq!(text(&mut group.client(member), &confirmed), "false");
+
+        run(&mut holder, "COMMIT");
+        await_text(&mut client, &reached(&lsn), "true");
+        let wanted = text(&mut group.client(member), DIGEST);
+        assert_eq!(text(&mut client, DIGEST), wanted);
+        await_text(&mut group.client(member), &confirmed, "true");
+    }
 }
 
 #[test]
@@ -381,7 +417,7 @@ fn a_stream_from_a_members_lsn_completes_the_copy_that_has_read_it() {
 
     // It lies far ahead in the WAL of the others, and nobody is left who knows it.
     insert(4);
-    let lsn = text(&mut group.client(1), "pg_current_wal_lsn()");
+    let lsn = text(&mut session(&group, 1, APART), "pg_current_wal_lsn()");
     crash(&group, 1);
     insert(5);
     assert_eq!(stream(3, &lsn), ["4", "5"]);

@@ -10,6 +10,7 @@ const INIT: &str = "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 P
 pub(super) const CREATE: &str =
     "SELECT lsn FROM pg_create_logical_replication_slot('s', 'test_decoding', failover => true)";
 const DROP: &str = "SELECT pg_drop_replication_slot('s')";
+pub(super) const APART: &str = "SET replication_logical_slots = member";
 const SLOTS: &str = "SELECT count(*) FROM pg_replication_slots";
 const PEEK: &str = "SELECT pg_logical_slot_peek_changes('s', NULL, NULL)";
 
@@ -98,12 +99,10 @@ fn every_member_has_it_at_the_same_place_and_returns_each_change_once() {
         second
     );
     fails(&mut two, &advance(&format!("'{first}'")), "55000");
-    fails(&mut two, &advance("pg_current_wal_lsn() + 1"), "22023");
-    fails(
-        &mut two,
-        "SELECT pg_logical_slot_get_changes('s', pg_current_wal_lsn() + 1, NULL)",
-        "22023",
-    );
+    let unread = "(SELECT restart_lsn + 1 FROM pg_replication_slots)";
+    fails(&mut two, &advance(unread), "22023");
+    let up_to_unread = format!("SELECT pg_logical_slot_get_changes('s', {unread}, NULL)");
+    fails(&mut two, &up_to_unread, "22023");
     assert_eq!(consume(&group, 2), "4 5 6");
     for id in 7..40 {
         insert(&group, id as usize % 2 + 1, id);
@@ -113,31 +112,32 @@ fn every_member_has_it_at_the_same_place_and_returns_each_change_once() {
     run(&mut two, &advance("'FFFFFFFF/FFFFFFFF'"));
     assert_eq!(consume(&group, 3), "");
 
-    // Such a message is in the WAL of one member. Requests about other slots don't confirm it.
+    // Requests about other slots don't confirm a message.
     run(
         &mut two,
         "SELECT pg_logical_emit_message(false, 'p', 'id[integer]:77', true)",
     );
     run(&mut two, &CREATE.replace("'s'", "'other'"));
     run(&mut two, "SELECT pg_drop_replication_slot('other')");
-    assert_eq!([consume(&group, 2), consume(&group, 2)], ["77", ""]);
+    assert_eq!([consume(&group, 1), consume(&group, 2)], ["77", ""]);
 
-    // Its LSN is an end on any member, and its own member includes the message.
+    // Its LSN is an end on any member, which includes the message.
     insert(&group, 2, 41);
     let mark = "SELECT pg_logical_emit_message(false, 'p', 'id[integer]:78', true)";
     let up_to_mark = format!("peek_changes('s', '{}', NULL)", text(&mut two, mark));
     insert(&group, 2, 42);
     let seen = [2, 3].map(|member| ids(&mut group.client(member), &up_to_mark));
-    assert_eq!(seen, ["41 78", "41"]);
+    assert_eq!(seen, ["41 78"; 2]);
 
     // That of a transactional message lies before its own commit.
     let within = text(&mut two, &mark.replace("false", "true").replace("78", "79"));
     let up_to_within = format!("peek_changes('s', '{within}', NULL)");
-    assert_eq!(ids(&mut group.client(3), &up_to_within), "41 42");
+    assert_eq!(ids(&mut group.client(3), &up_to_within), "41 78 42");
 
     // Many messages don't displace an LSN that was read.
+    run(&mut two, APART);
     let read = text(&mut two, "SELECT pg_current_wal_lsn()");
-    let many = "SELECT pg_logical_emit_message(false, 'p', '') FROM generate_series(1, 1100)";
+    let many = "SELECT pg_logical_emit_message(true, 'p', '') FROM generate_series(1, 1100)";
     run(&mut two, many);
     let up_to_read = format!("peek_changes('s', '{read}', NULL)");
     assert_eq!(ids(&mut two, &up_to_read), "41 78 42 79");
@@ -188,7 +188,7 @@ fn a_permanent_slot_is_the_groups_unless_it_is_kept_apart() {
         &mut one,
         "SELECT pg_copy_logical_replication_slot('s', 'copy')",
     );
-    run(&mut one, "SET replication_logical_slots = member");
+    run(&mut one, APART);
     run(&mut one, &create("'own', 'test_decoding'"));
     let names = "SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots";
     assert_eq!(on_each(&group, names), ["brief copy own s", "s", "s"]);
@@ -205,7 +205,7 @@ fn an_lsn_that_the_role_has_read_on_any_member_counts() {
     let lsns = [1, 2, 3].map(|member| {
         insert(&group, member % 3 + 1, member as i32);
         let read = format!("pg_current_wal_{}()", functions[member - 1]);
-        text(&mut group.client(member), &read)
+        text(&mut session(&group, member, APART), &read)
     });
     insert(&group, 1, 4);
     let upto = |lsn: &str| format!("peek_changes('s', '{lsn}', NULL)");

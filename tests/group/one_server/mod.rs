@@ -44,6 +44,7 @@ mod serializable;
 mod sick;
 mod signals;
 mod snapshots;
+mod streams;
 mod tables;
 mod templates;
 mod tools;

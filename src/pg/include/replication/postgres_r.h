@@ -433,6 +433,20 @@ pgr_capture_message(const char *prefix, const char *message, Size size)
 		pgr_do_capture_message(prefix, message, size);
 }
 
+/*
+ * One that belongs to no transaction.  Returns true if the group has ordered
+ * it, and this server's WAL has it before "lsn".
+ */
+extern bool pgr_do_orders_message(const char *prefix, const char *message,
+								  Size size, bool flush, uint64 *lsn);
+
+static inline bool
+pgr_orders_message(const char *prefix, const char *message, Size size, bool flush,
+				   uint64 *lsn)
+{
+	return unlikely(pgr_enabled) && pgr_do_orders_message(prefix, message, size, flush, lsn);
+}
+
 /* LOCK TABLE has just locked this table or view; "children": and will those below it. */
 extern void pgr_do_table_locked(Oid relid, LOCKMODE mode, bool children);
 

@@ -17,6 +17,7 @@
 
 #include "access/xlog.h"
 #include "access/xlogreader.h"
+#include "fmgr.h"
 #include "replication/postgres_r.h"
 
 struct LogicalDecodingContext;
@@ -26,7 +27,9 @@ extern PGDLLIMPORT bool pgr_translates;
 
 extern bool pgr_do_slot_is_shared(const char *name);
 extern XLogRecPtr pgr_do_reads_lsn(XLogRecPtr lsn);
-extern void pgr_do_emitted_message(XLogRecPtr lsn, bool transactional);
+extern XLogRecPtr pgr_do_emitted_message(XLogRecPtr lsn, bool transactional);
+extern XLogRecPtr pgr_do_own_lsn(XLogRecPtr value);
+extern void pgr_do_relates_lsns(XLogRecPtr *a, XLogRecPtr *b);
 extern bool pgr_do_slot_creates(const char *name, bool is_lasting, bool failover);
 extern void pgr_do_slot_announce(void);
 extern XLogRecPtr pgr_do_slot_created(XLogRecPtr lsn);
@@ -123,7 +126,11 @@ pgr_slot_released(void)
 
 /* ---------------- consumers ---------------- */
 
-/* A session reads the current LSN, and may give it to a slot.  Returns what it gets. */
+/*
+ * A session reads the current LSN, and may give it to a slot, or compare it
+ * with what a consumer has reached.  Returns what it gets, which may be a
+ * position.
+ */
 static inline XLogRecPtr
 pgr_reads_lsn(XLogRecPtr lsn)
 {
@@ -131,11 +138,41 @@ pgr_reads_lsn(XLogRecPtr lsn)
 }
 
 /* The same for the LSN of a logical decoding message. */
-static inline void
+static inline XLogRecPtr
 pgr_emitted_message(XLogRecPtr lsn, bool transactional)
 {
-	if (pgr_helper_slots() != 0)
-		pgr_do_emitted_message(lsn, transactional);
+	return pgr_helper_slots() != 0 ? pgr_do_emitted_message(lsn, transactional) : lsn;
+}
+
+/* No LSN of WAL has this bit, and all positions have. */
+#define PGR_POSITION_BIT (UINT64CONST(1) << 62)
+
+/* The place in this server's WAL of a value that a session has got by these two. */
+static inline XLogRecPtr
+pgr_own_lsn(XLogRecPtr value)
+{
+	return unlikely(value & PGR_POSITION_BIT) && pgr_helper_slots() != 0 ?
+		pgr_do_own_lsn(value) : value;
+}
+
+/*
+ * Lets an expression compare such a value with an LSN.  An index calls the
+ * operator without an expression, and keeps the order of the numbers.
+ */
+static inline void
+pgr_compares_lsns(FunctionCallInfo fcinfo, XLogRecPtr *a, XLogRecPtr *b)
+{
+	if (unlikely((*a ^ *b) & PGR_POSITION_BIT) && pgr_helper_slots() != 0 &&
+		fcinfo->flinfo != NULL && fcinfo->flinfo->fn_expr != NULL)
+		pgr_do_relates_lsns(a, b);
+}
+
+/* Lets the difference of such values count bytes. */
+static inline void
+pgr_subtracts_lsns(XLogRecPtr *a, XLogRecPtr *b)
+{
+	if (unlikely((*a | *b) & PGR_POSITION_BIT) && pgr_helper_slots() != 0)
+		pgr_do_relates_lsns(a, b);
 }
 
 extern void pgr_flush_commits(void);
@@ -167,11 +204,14 @@ extern XLogRecPtr pgr_slot_reads(XLogRecPtr *upto, XLogRecPtr *end, bool consume
 /* pg_replication_slot_advance(), which has made "lsn" of "wanted".  Returns the LSN. */
 extern XLogRecPtr pgr_slot_advances(XLogRecPtr wanted, XLogRecPtr lsn);
 
-/* Lets the output plugin see positions. */
+/* The group's ID of a transaction that has had its turn, or else its XID. */
+extern TransactionId pgr_decoded_xid(TransactionId xid);
+
+/* Lets the output plugin see positions, and the IDs of the group. */
 static inline void
 pgr_slot_decodes(struct LogicalDecodingContext *ctx)
 {
-	if (unlikely(pgr_translates))
+	if (pgr_helper_slots() != 0)
 		pgr_do_slot_decodes(ctx);
 }
 
