@@ -5,8 +5,9 @@ use crate::recorder::Outcome;
 use crate::reload;
 use crate::sequence::{Sequence, Values};
 use crate::session_state::SessionState;
-use crate::wire::{Answer, Failure, Session, TRIPS_BEFORE_LOAN};
+use crate::wire::{Failure, Session, TRIPS_BEFORE_LOAN};
 use crate::workload::{LENGTH, SEARCHES, Step};
+use std::fmt::Debug;
 
 /// Classes of SQLSTATEs that neither a conflict nor a fault explains: unsupported feature, invalid
 /// data, violated constraint, unknown name, internal error.
@@ -53,15 +54,40 @@ impl<'a> Client<'a> {
             Err(Failure::Refused(sqlstate)) => (Outcome::Aborted(sqlstate), self.roll_back()),
             Err(Failure::Ended(why) | Failure::Lost(why)) => (Outcome::Aborted(why), false),
         };
-        if let Outcome::Aborted(why) | Outcome::Unknown(why) = &outcome
-            && UNEXPECTED.iter().any(|class| why.starts_with(class))
-        {
-            self.report(Some(format!("SQLSTATE {why} in {steps:?}")));
-        }
+        self.report_unexpected(&outcome, steps);
         self.state.end(&outcome);
         let violation = self.sequence.end(&outcome);
         self.report(violation);
         (outcome, usable)
+    }
+
+    /// Reads lists in a transaction that takes one request. After a failure, its block may stay open.
+    pub fn glance(&mut self, keys: &[u64]) -> Outcome {
+        let sql = format!(
+            "{} READ ONLY; SELECT coalesce((SELECT elements FROM list WHERE key = k), '{{}}') \
+             FROM unnest(ARRAY{keys:?}) k; COMMIT",
+            self.level.begin()
+        );
+        let outcome = match self.session.query(&sql) {
+            Ok(answer) => {
+                assert_eq!(answer.column.len(), keys.len());
+                let lists = answer.column.iter().map(|text| Some(elements(text)));
+                Outcome::Committed(lists.collect())
+            }
+            Err(Failure::Refused(why) | Failure::Ended(why) | Failure::Lost(why)) => {
+                Outcome::Aborted(why)
+            }
+        };
+        self.report_unexpected(&outcome, keys);
+        outcome
+    }
+
+    fn report_unexpected(&mut self, outcome: &Outcome, tried: impl Debug) {
+        if let Outcome::Aborted(why) | Outcome::Unknown(why) = outcome
+            && UNEXPECTED.iter().any(|class| why.starts_with(class))
+        {
+            self.report(Some(format!("SQLSTATE {why} in {tried:?}")));
+        }
     }
 
     fn body(&mut self, steps: &[Step]) -> Result<Vec<Option<Vec<u64>>>, Failure> {
@@ -90,7 +116,9 @@ impl<'a> Client<'a> {
                 let search = SEARCHES[search].replace("$k", &key.to_string());
                 let locks = if locks { " FOR UPDATE" } else { "" };
                 let sql = format!("SELECT elements FROM {search}{locks}");
-                return Ok(Some(elements(&session.query(&sql)?)));
+                // A list without row is empty.
+                let row = session.query(&sql)?.column.into_iter().next();
+                return Ok(Some(row.as_deref().map_or(Vec::new(), elements)));
             }
             Step::Append {
                 key,
@@ -160,9 +188,7 @@ fn append(session: &mut Session, key: u64, element: u64, upsert: bool) -> Result
     session.query(&sql).map(drop)
 }
 
-/// The list of a row; a list without row is empty.
-fn elements(answer: &Answer) -> Vec<u64> {
-    let text = answer.column.first().map_or("{}", String::as_str);
+fn elements(text: &str) -> Vec<u64> {
     let inner = text.trim_start_matches('{').trim_end_matches('}');
     inner
         .split(',')

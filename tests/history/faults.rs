@@ -50,6 +50,8 @@ pub struct Faults<'a> {
     load: &'a Load<'a>,
     rng: Rng,
     cuts: bool,
+    /// The member that declines a read lease.
+    without_lease: Option<&'a Server>,
     done: BTreeMap<&'static str, usize>,
 }
 
@@ -68,8 +70,17 @@ impl<'a> Faults<'a> {
             load,
             rng: load.rng("faults", 0),
             cuts: false,
+            without_lease: None,
             done: BTreeMap::new(),
         }
+    }
+
+    /// Any one member does without a read lease from now on.
+    pub fn take_a_lease(&mut self) {
+        let member = self.rng.pick(&self.members);
+        self.begins("no lease", member);
+        self.group.decline_lease(member);
+        self.without_lease = Some(member);
     }
 
     /// So many times every kind of fault, each time on any member. Once is the short run, which has
@@ -78,6 +89,10 @@ impl<'a> Faults<'a> {
         self.cuts = cuts;
         let long = rounds > 1;
         for _ in 0..rounds {
+            if let Some(member) = self.without_lease {
+                let is_right = format!("has_lease <> (member_id = {})", member.number);
+                self.await_leases(member, &is_right, self.members.len());
+            }
             self.await_loans();
             self.await_late_writers();
             let mut left = self.kinds();
@@ -85,7 +100,7 @@ impl<'a> Faults<'a> {
                 let fault = left.swap_remove(self.rng.below(left.len() as u64) as usize);
                 let member = self.rng.pick(&self.members);
                 self.go_on(MANY);
-                let twice = long && self.load.level().reads_alone() && self.rng.per_mille(400);
+                let twice = long && self.goes_on_without_two() && self.rng.per_mille(400);
                 self.strike(fault, member, twice).unwrap_or_else(|e| {
                     panic!("{} of member {}: {e}", fault.name(), member.number)
                 });
@@ -183,6 +198,15 @@ impl<'a> Faults<'a> {
         }
     }
 
+    fn has_majority_without_two(&self) -> bool {
+        self.members.len() >= 5
+    }
+
+    fn goes_on_without_two(&self) -> bool {
+        let level = self.load.level();
+        level.reads_alone() || self.has_majority_without_two() && level.writes_without_all()
+    }
+
     /// Faults of one member.
     fn kinds(&self) -> Vec<Fault> {
         let mut kinds = vec![Fault::Kill, Fault::Pause];
@@ -217,10 +241,13 @@ impl<'a> Faults<'a> {
             let other = self.rng.pick(&others);
             let fault = self.rng.pick(&self.kinds());
             self.begin(fault, other)?;
-            // Who is left misses the majority too.
-            let mut left = others.iter().filter(|m| m.number != other.number);
-            left.try_for_each(|m| self.give_up_waiting(m))?;
-            self.go_on(FEW);
+            if self.has_majority_without_two() {
+                self.go_on(MANY);
+            } else {
+                let mut left = others.iter().filter(|m| m.number != other.number);
+                left.try_for_each(|m| self.give_up_waiting(m))?;
+                self.go_on(FEW);
+            }
             self.end(fault, other)?;
         }
         self.end(fault, member)

@@ -1,7 +1,7 @@
-//! adya's opinion of a history.
+//! The verdict on a history: adya's, and that of `real_time.rs`.
 
-use crate::level::{Consistency, Level};
-use std::collections::BTreeMap;
+use crate::level::Level;
+use crate::real_time;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -22,51 +22,21 @@ fn adya() -> PathBuf {
 }
 
 /// Whether a history keeps what the level promises.
-///
-/// `fresh` shows all that was acknowledged. But one member may show a commit that is under way
-/// before another does. So the end of a transaction that only reads binds its own session alone.
 pub fn judge(history: &Path, level: Level) -> Verdict {
-    if level.consistency != Consistency::Fresh {
-        return check(history, level.promised());
-    }
-    let of_sessions = Level {
-        consistency: Consistency::Eventual,
-        ..level
-    };
-    if let wrong @ Verdict::Wrong(_) = check(history, of_sessions.promised()) {
-        return wrong;
+    let of_models = check(history, level.promised());
+    if !level.is_linearizable() {
+        return of_models;
     }
     let text = std::fs::read_to_string(history).expect("read the history");
-    let derived = history.with_extension("readers-last.jsonl");
-    std::fs::write(&derived, readers_last(&text)).expect("write the history");
-    check(&derived, level.promised())
-}
-
-/// The history in which each transaction that only reads has a session of its own, and ends last.
-fn readers_last(history: &str) -> String {
-    const FIRST_READER: usize = 1 << 30;
-    let (mut lines, mut last) = (Vec::new(), Vec::new());
-    let mut readers = BTreeMap::new();
-    for (number, line) in history.lines().enumerate() {
-        let fields: Vec<_> = line.splitn(5, ',').collect();
-        let [_index, _time, kind, process, rest] = fields[..] else {
-            panic!("the recorder does not write {line}");
-        };
-        if !rest.contains(r#""f":"txn""#) || rest.contains(r#"["append","#) {
-            lines.push(format!("{kind},{process},{rest}"));
-            continue;
-        }
-        let part = if kind == r#""type":"invoke""# {
-            readers.insert(process, FIRST_READER + number);
-            &mut lines
-        } else {
-            &mut last
-        };
-        part.push(format!(r#"{kind},"process":{},{rest}"#, readers[process]));
-    }
-    let numbered = lines.iter().chain(&last).enumerate();
-    let numbered = numbered.map(|(index, line)| format!(r#"{{"index":{index},{line}"#));
-    numbered.collect::<Vec<_>>().join("\n")
+    let stale = real_time::stale_reads(&text);
+    let Some(first) = stale.first() else {
+        return of_models;
+    };
+    let report = format!("{} reads are stale. First, {first}", stale.len());
+    Verdict::Wrong(match of_models {
+        Verdict::Right => report,
+        Verdict::Wrong(cycles) => format!("{report}\n{cycles}"),
+    })
 }
 
 /// Whether a history of list-append transactions keeps all of these consistency models.

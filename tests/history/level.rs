@@ -69,12 +69,19 @@ impl Level {
     pub fn promised(self) -> &'static str {
         match (self.isolation, self.consistency == Eventual) {
             (ReadCommitted, true) => "read-committed,strong-session-read-committed",
-            (ReadCommitted, false) => "strong-read-committed",
+            (ReadCommitted, false) => "strong-session-read-committed,strong-read-committed",
             (RepeatableRead, true) => "snapshot-isolation,strong-session-snapshot-isolation",
-            (RepeatableRead, false) => "strong-snapshot-isolation",
+            (RepeatableRead, false) => {
+                "strong-session-snapshot-isolation,strong-snapshot-isolation"
+            }
             (Serializable, true) => "serializable,strong-session-serializable",
-            (Serializable, false) => "strict-serializable",
+            (Serializable, false) => "strong-session-serializable,strict-serializable",
         }
+    }
+
+    /// Whether a read sees all that any client has learnt before.
+    pub fn is_linearizable(self) -> bool {
+        self.consistency != Eventual
     }
 
     /// Whether a member without a majority serves reads.

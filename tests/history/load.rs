@@ -20,7 +20,9 @@ use support::rng::{Rng, mix};
 const SETTLED: usize = 2;
 /// Clients that go from member to member.
 const ROAMING: usize = 3;
-/// How long those wait for an answer before they turn to another member.
+/// Most polls of one pair of lines in the history.
+const POLLS: usize = 50;
+/// How long those that change members wait for an answer before they turn to another member.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long any client leaves a member alone that has said that it can't serve it now.
 const COURTESY: Duration = Duration::from_millis(100);
@@ -92,6 +94,9 @@ impl<'a> Load<'a> {
             for i in 0..ROAMING {
                 scope.spawn(move || self.roaming(self.rng("roaming", i)));
             }
+            if self.level.is_linearizable() {
+                scope.spawn(move || self.poller(self.rng("poller", 0)));
+            }
             let _stop = Stop(&self.stop);
             work();
         });
@@ -145,6 +150,51 @@ impl<'a> Load<'a> {
         }
     }
 
+    /// A client that polls on one member, and reads on another as soon as it finds a change. It is
+    /// the first to learn of many a commit, and faster than a promise between members.
+    fn poller(&self, mut rng: Rng) {
+        let servers: Vec<&Server> = self.servers.iter().collect();
+        while let Some(here) = self.client(SHORT_TIMEOUT, || rng.pick(&servers))
+            && let others = Vec::from_iter(self.servers.iter().filter(|s| s.port != here.0.port))
+            && let Some(there) = self.client(SHORT_TIMEOUT, || rng.pick(&others))
+        {
+            let session =
+                |(server, client): (&Server, _)| (self.recorder.process(server.number), client);
+            let [mut here, mut there] = [here, there].map(session);
+            for _ in 0..rng.between(10, 60) {
+                let keys = self.keys.hot();
+                if !self.poll(&mut here, &keys, POLLS) || !self.poll(&mut there, &keys, 0) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Reads lists, and again until they change or it has no more `repeats`. The history has the last
+    /// read, with the begin of the first: an earlier begin claims less. False after a failure.
+    fn poll(
+        &self,
+        (process, client): &mut (Process, Client<'_>),
+        keys: &[u64],
+        repeats: usize,
+    ) -> bool {
+        let steps = Vec::from_iter(keys.iter().copied().map(Step::read));
+        self.recorder.invoke(*process, &steps);
+        let first = client.glance(keys);
+        let is_read = |outcome: &Outcome| matches!(outcome, Outcome::Committed(_));
+        let mut later = (0..repeats)
+            .take_while(|_| is_read(&first))
+            .map(|_| client.glance(keys));
+        let changed = later.find(|next| *next != first);
+        let outcome = changed.unwrap_or(first);
+        (self.recorder).complete_poll(*process, &steps, &outcome, repeats == 0);
+        self.note_violation(client, *process);
+        if is_unavailable(&outcome) {
+            std::thread::sleep(COURTESY);
+        }
+        is_read(&outcome) && !self.stopped()
+    }
+
     /// A session on the first of these servers that takes it; none when it is time to stop.
     fn client<'s>(
         &self,
@@ -191,12 +241,16 @@ impl<'a> Load<'a> {
         self.recorder.invoke(process, steps);
         let (outcome, usable) = client.transact(steps);
         self.recorder.complete(process, steps, &outcome);
+        self.note_violation(client, process);
+        (outcome, usable)
+    }
+
+    fn note_violation(&self, client: &Client<'_>, process: Process) {
         if let Some(violation) = client.violation() {
             let Process { number, member } = process;
             self.violation
                 .get_or_init(|| format!("process {number} on member {member}: {violation}"));
         }
-        (outcome, usable)
     }
 
     /// Reads all that is on a server, as a transaction of the history, when the clients are done.

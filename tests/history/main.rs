@@ -12,6 +12,7 @@ mod level;
 mod load;
 mod members;
 mod plants;
+mod real_time;
 mod recorder;
 mod reload;
 mod sequence;
@@ -60,13 +61,37 @@ fn file(name: &str, level: Level) -> PathBuf {
     folder.join(format!("{name}-{level}.jsonl"))
 }
 
-#[test]
-fn a_group_keeps_the_promises_of_each_isolation_level_under_faults() {
+/// Enters a network of the test's own, if it can.
+fn may_cut() -> bool {
     let cuts = network::enter_own().unwrap_or_else(|e| panic!("{e}"));
     if !cuts {
         eprintln!("skipped: cuts, as only root can make a network namespace");
     }
-    keeps_promises("group", &Group::of_three(), &level::chosen(), |faults| {
+    cuts
+}
+
+#[test]
+fn a_group_keeps_the_promises_of_each_isolation_level_under_faults() {
+    let cuts = may_cut();
+    keeps_promises("group", &Group::of(3), &level::chosen(), |faults| {
+        faults.rounds(rounds(), cuts)
+    });
+}
+
+#[test]
+fn so_does_a_group_of_five() {
+    let cuts = may_cut();
+    keeps_promises("five", &Group::of(5), &level::chosen()[..1], |faults| {
+        faults.rounds(rounds(), cuts)
+    });
+}
+
+#[test]
+fn so_does_a_group_with_a_member_without_a_lease() {
+    let cuts = may_cut();
+    let group = Group::of(3);
+    keeps_promises("no-lease", &group, &level::chosen()[..1], |faults| {
+        faults.take_a_lease();
         faults.rounds(rounds(), cuts)
     });
 }
@@ -77,7 +102,7 @@ fn so_does_a_group_that_uses_corosync() {
         network::enter_own().unwrap_or_else(|e| panic!("{e}"));
         keeps_promises(
             "corosync",
-            &Group::of_three().on_corosync(),
+            &Group::of(3).on_corosync(),
             &level::chosen()[..1],
             |faults| faults.rounds(rounds(), true),
         );
@@ -88,19 +113,14 @@ fn so_does_a_group_that_uses_corosync() {
 fn so_does_a_group_with_one_bad_link_after_the_other() {
     if let Some(links) = Links::lay() {
         let troubles = |faults: &mut Faults<'_>| faults.troubles(rounds(), &links);
-        keeps_promises(
-            "uneven",
-            &Group::of_three(),
-            &level::chosen()[..1],
-            troubles,
-        );
+        keeps_promises("uneven", &Group::of(3), &level::chosen()[..1], troubles);
     }
 }
 
 #[test]
 fn so_does_a_group_with_a_slow_disk() {
     network::enter_own().unwrap_or_else(|e| panic!("{e}"));
-    let group = Group::of_three();
+    let group = Group::of(3);
     if let Some(members) = MemberOnDisk::restart_all(&group.servers) {
         keeps_promises("slow-disk", &group, &level::chosen()[..1], |faults| {
             faults.slow_disk(rounds(), &members[2])
@@ -134,6 +154,10 @@ fn keeps_promises(name: &str, group: &Group, levels: &[Level], strike: impl Fn(&
         assert!(
             tally.committed * LEAST_SHARE >= tally.all(),
             "too few committed: {tally}"
+        );
+        assert!(
+            tally.pursuits > 0 || !level.is_linearizable(),
+            "the poller has read nothing"
         );
         if let Verdict::Wrong(report) = judge(&path, level) {
             panic!("{level} is not {}:\n{report}", level.promised());

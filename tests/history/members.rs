@@ -35,7 +35,7 @@ pub fn folder(name: &str) -> PathBuf {
     dir
 }
 
-/// Three members in a folder that is removed in the end.
+/// Members in a folder that is removed in the end.
 pub struct Group(LocalGroup, Option<Corosync>);
 
 impl Deref for Group {
@@ -46,11 +46,12 @@ impl Deref for Group {
 }
 
 impl Group {
-    pub fn of_three() -> Group {
+    pub fn of(members: usize) -> Group {
         let dir = folder("group");
         let init = dir.join("list.sql");
         std::fs::write(&init, schema()).expect("write the init file");
         let mut options = UpOptions::new(programs("PGR_BINDIR", "check"));
+        options.members = members;
         options.port = 5601;
         options.beginning = Beginning::EmptyServer;
         options.configuration = CONFIGURATION.into();
@@ -68,6 +69,14 @@ impl Group {
         let moved = self.servers[0].execute(&self.database, "changing the engine", &statement);
         moved.unwrap_or_else(|e| panic!("{e}"));
         self
+    }
+
+    /// Has a member do without a read lease, also after restarts.
+    pub fn decline_lease(&self, member: &Server) {
+        let reload = "SELECT pg_reload_conf()";
+        (member.configure("replication_read_lease = off"))
+            .and_then(|()| member.execute("postgres", "the reload", reload))
+            .unwrap_or_else(|e| panic!("{e}"));
     }
 
     /// Starts a member that was killed.

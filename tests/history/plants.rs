@@ -2,7 +2,7 @@
 //! what is lost on the way to it, it would overlook in a real one.
 
 use crate::judge::{Verdict, judge};
-use crate::level::{Consistency, Isolation, Level};
+use crate::level::{Consistency, ISOLATIONS, Isolation, Level};
 use crate::recorder::{Outcome, Recorder};
 use crate::workload::Step;
 
@@ -43,11 +43,7 @@ fn wrote<const N: usize>(session: u64, appends: [(u64, u64); N]) -> Transaction 
 
 /// Reads alone, committed.
 fn saw<const N: usize>(session: u64, lists: [(u64, &[u64]); N]) -> Transaction {
-    let read = |(key, _)| Step::Read {
-        key,
-        locks: false,
-        search: 0,
-    };
+    let read = |(key, _)| Step::read(key);
     let reads = lists.map(|(_, list)| Some(list.to_vec())).into();
     let steps = lists.map(read).into();
     (session, steps, Outcome::Committed(reads))
@@ -67,16 +63,24 @@ fn tried(session: u64, appended: (u64, u64), outcome: Outcome) -> Transaction {
 }
 
 fn passes(name: &str, level: Level, history: &[Transaction]) -> bool {
+    passes_with(name, level, history, 1)
+}
+
+/// So many transactions at a time begin, and then end.
+fn passes_with(name: &str, level: Level, history: &[Transaction], overlap: usize) -> bool {
     let folder = std::env::temp_dir().join(format!("pgr-history-{name}-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("folder of the history");
     let path = folder.join("history.jsonl");
     let recorder = Recorder::create(&path);
     let sessions = history.iter().map(|t| t.0).max().expect("a transaction");
     let processes: Vec<_> = (0..=sessions).map(|_| recorder.process(1)).collect();
-    for (session, steps, outcome) in history {
-        let process = processes[*session as usize];
-        recorder.invoke(process, steps);
-        recorder.complete(process, steps, outcome);
+    for together in history.chunks(overlap) {
+        for (session, steps, _) in together {
+            recorder.invoke(processes[*session as usize], steps);
+        }
+        for (session, steps, outcome) in together {
+            recorder.complete(processes[*session as usize], steps, outcome);
+        }
     }
     recorder.finish();
     let verdict = judge(&path, level);
@@ -135,17 +139,38 @@ fn a_session_that_does_not_see_its_own_commit_breaks_repeatable_read() {
     assert!(!passes("stale", FRESH, &seen_by(2)));
 }
 
+/// The levels at which a read sees what any client has learnt.
+fn linearizable() -> impl Iterator<Item = Level> {
+    let of = |isolation| [FRESH, BEFORE].map(|level| Level { isolation, ..level });
+    ISOLATIONS.into_iter().flat_map(of)
+}
+
 #[test]
-fn fresh_lets_only_another_session_miss_a_commit_under_way_that_a_reader_saw() {
-    let history = |first, second| {
-        let under_way = tried(1, (1, 1), Outcome::Unknown("08007".into()));
-        [under_way, first, saw(second, [(1, &[])])]
+fn no_session_may_miss_a_commit_under_way_that_a_reader_saw() {
+    let history = |first: &[u64], key, second: &[u64]| {
+        let (_, steps, _) = wrote(1, [(1, 1), (2, 1)]);
+        let under_way = (1, steps, Outcome::Unknown("08007".into()));
+        [under_way, saw(2, [(1, first)]), saw(3, [(key, second)])]
     };
-    let (reader, writer) = (|| saw(2, [(1, &[1])]), saw_and_wrote(2, (1, &[1]), (2, 1)));
-    assert!(passes("under-way", FRESH, &history(reader(), 3)));
-    assert!(!passes("under-way", BEFORE, &history(reader(), 3)));
-    assert!(!passes("under-way", FRESH, &history(reader(), 2)));
-    assert!(!passes("under-way", FRESH, &history(writer, 3)));
+    for key in [1, 2] {
+        let forgotten = history(&[1], key, &[]);
+        assert!(passes("under-way", REPEATABLE_READ, &forgotten));
+        for level in linearizable() {
+            assert!(!passes("under-way", level, &forgotten), "{level}");
+            for lawful in [history(&[1], key, &[1]), history(&[], key, &[])] {
+                assert!(passes("under-way", level, &lawful), "{level}");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_a_read_that_began_before_the_answer_to_commit_may_miss_it() {
+    let history = [wrote(1, [(1, 1)]), saw(2, [(1, &[])]), saw(3, [(1, &[1])])];
+    for level in linearizable() {
+        assert!(!passes("answered", level, &history), "{level}");
+        assert!(passes_with("overlap", level, &history, 2), "{level}");
+    }
 }
 
 #[test]

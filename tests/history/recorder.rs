@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 /// How a transaction ended.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub enum Outcome {
     /// With what its steps read; nothing for an append.
     Committed(Vec<Option<Vec<u64>>>),
@@ -31,6 +31,9 @@ pub struct Tally {
     pub committed: usize,
     pub aborted: usize,
     pub unknown: usize,
+    /// Reads that have followed a poll on another member at once. No other count has these or the
+    /// polls, so that they don't pass for progress.
+    pub pursuits: usize,
 }
 
 impl Tally {
@@ -43,12 +46,13 @@ impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} transactions, {} committed ({} %), {} aborted, {} unknown",
+            "{} transactions, {} committed ({} %), {} aborted, {} unknown, {} reads after a poll",
             self.all(),
             self.committed,
             100 * self.committed / self.all().max(1),
             self.aborted,
-            self.unknown
+            self.unknown,
+            self.pursuits
         )
     }
 }
@@ -112,27 +116,32 @@ impl Recorder {
     /// When its end is known, or is known to stay unknown.
     pub fn complete(&self, process: Process, steps: &[Step], outcome: &Outcome) {
         let mut written = self.written();
-        let (kind, reads, error) = match outcome {
-            Outcome::Committed(reads) | Outcome::CommittedStateLost(reads) => {
+        match outcome {
+            Outcome::Committed(_) | Outcome::CommittedStateLost(_) => {
                 written.tally.committed += 1;
                 let appended = steps.iter().filter_map(|step| match *step {
                     Step::Append { key, element, .. } => Some((key, element)),
                     _ => None,
                 });
                 written.acknowledged.extend(appended);
-                ("ok", reads.as_slice(), None)
             }
-            Outcome::Aborted(error) => {
-                written.tally.aborted += 1;
-                ("fail", &[][..], Some(error))
-            }
-            Outcome::Unknown(error) => {
-                written.tally.unknown += 1;
-                ("info", &[][..], Some(error))
-            }
-        };
-        let value = value(steps, reads);
-        written.line(self.start, process, kind, &value, error);
+            Outcome::Aborted(_) => written.tally.aborted += 1,
+            Outcome::Unknown(_) => written.tally.unknown += 1,
+        }
+        written.end(self.start, process, steps, outcome);
+    }
+
+    /// The same for a read of the poller, which `pursues` a poll or is one.
+    pub fn complete_poll(
+        &self,
+        process: Process,
+        steps: &[Step],
+        outcome: &Outcome,
+        pursues: bool,
+    ) {
+        let mut written = self.written();
+        written.tally.pursuits += usize::from(pursues && matches!(outcome, Outcome::Committed(_)));
+        written.end(self.start, process, steps, outcome);
     }
 
     /// Something that is done to a member; the judge skips it, people want to see it.
@@ -163,6 +172,17 @@ impl Recorder {
 }
 
 impl Written {
+    fn end(&mut self, start: Instant, process: Process, steps: &[Step], outcome: &Outcome) {
+        let (kind, reads, error) = match outcome {
+            Outcome::Committed(reads) | Outcome::CommittedStateLost(reads) => {
+                ("ok", reads.as_slice(), None)
+            }
+            Outcome::Aborted(error) => ("fail", &[][..], Some(error)),
+            Outcome::Unknown(error) => ("info", &[][..], Some(error)),
+        };
+        self.line(start, process, kind, &value(steps, reads), error);
+    }
+
     fn line(
         &mut self,
         start: Instant,

@@ -50,6 +50,17 @@ pub enum Step {
     Sequence(sequence::Action),
 }
 
+impl Step {
+    /// A read by the key.
+    pub fn read(key: u64) -> Step {
+        Step::Read {
+            key,
+            locks: false,
+            search: 0,
+        }
+    }
+}
+
 /// The lists of a run and the elements that they were given.
 pub struct Keys {
     appends: [AtomicU64; HOT as usize],
@@ -129,18 +140,19 @@ impl Keys {
         }
     }
 
+    /// The lists that are in use now.
+    pub fn hot(&self) -> Vec<u64> {
+        let of = |slot| key(slot, self.appends[slot as usize].load(Ordering::Relaxed));
+        (0..HOT).map(of).collect()
+    }
+
     /// A transaction that reads every list that was ever in use, and the other table.
     pub fn read_all(&self) -> Vec<Step> {
         let all = (0..HOT).flat_map(|slot| {
             let count = self.appends[slot as usize].load(Ordering::Relaxed);
             (0..=count / LENGTH).map(move |turn| turn * HOT + slot)
         });
-        let lists = all.map(|key| Step::Read {
-            key,
-            locks: false,
-            search: 0,
-        });
-        lists
+        all.map(Step::read)
             .chain([Step::Reload(reload::Action::ReadAlone)])
             .collect()
     }
