@@ -385,7 +385,7 @@ impl Checker {
 
     /// What a read that begins now must see.
     pub fn acknowledged(&self) -> Gid {
-        self.acknowledged
+        self.acknowledged.max(self.locks.learnt)
     }
 
     /// A client was told that its transaction has committed, wherever it stands.

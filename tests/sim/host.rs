@@ -140,6 +140,9 @@ impl Server {
                         ctx.check.locks.count("relayed");
                     }
                     loans::sent(&mut frame, ctx.scenario.plant, &mut ctx.check.locks);
+                    if ctx.scenario.plant == Plant::PromisesOnlyAwaited {
+                        frame.promised = frame.promised.min(ctx.check.locks.awaited);
+                    }
                     bytes = frame.encode().into();
                 }
                 ctx.sends.push((self.site, to, bytes));
@@ -162,6 +165,16 @@ impl Server {
                 ctx.trace(|| format!("{me} locker {ticket:?} gets {grant:?}"));
                 let session = &running.lockers.sessions[ticket.slot as usize];
                 session.receive(ticket.number, Reply::Grant(grant));
+            }
+            Effect::Findings(ticket, findings) => {
+                ctx.trace(|| {
+                    format!(
+                        "{me} locker {ticket:?} gets findings of {:?}",
+                        findings.gids
+                    )
+                });
+                let session = &running.lockers.sessions[ticket.slot as usize];
+                session.receive(ticket.number, Reply::Findings(findings));
             }
             Effect::StartMaintenanceWorker(job_slot) => {
                 running.lockers.maintenance_workers.start(job_slot)
@@ -245,7 +258,6 @@ impl Server {
             | Effect::Placement(_)
             | Effect::Collations(_) => {}
             Effect::MoveHelper { .. }
-            | Effect::Findings(..)
             | Effect::AbortIdle(_)
             | Effect::DroppedForRoom(_)
             | Effect::HasColumnVersions(_)

@@ -33,14 +33,17 @@ impl Server {
     ) -> Option<Lock> {
         use GroupState::{Joining, Online, Recovering};
         let is_granting = matches!(self.state(), Online | Recovering | Joining);
+        let (member, is_online) = (self.me(), self.state() == Online);
         let running = self.running.as_mut()?;
         let mut context = session::Context {
             now: ctx.clock.get(),
             site: self.site,
+            member,
             machine: &running.machine,
             habits: ctx.scenario.locking.as_ref()?,
             plant: ctx.scenario.plant,
             is_granting,
+            is_online,
             may_enclose: !release::may_have_previous(self.level),
             rng: &mut ctx.rng,
             check: &mut ctx.check.locks,
@@ -217,15 +220,29 @@ impl World {
             let (server, ctx) = (&mut self.servers[site], &mut self.ctx);
             let is_open = matches!(server.state(), GroupState::Online | GroupState::NoQuorum);
             let may_begin = is_open && !ctx.healed && !server.is_stopping();
+            let learnt = ctx.check.locks.learnt;
             if ctx.rng.per_mille(700)
                 && let Some(lock) = server.with_locker(ctx, slot, |s, c| s.step(c, may_begin))
             {
                 self.check_holder(site, slot, lock);
             }
+            if self.ctx.check.locks.learnt > learnt {
+                self.read_everywhere();
+            }
         }
         let (server, ctx) = (&mut self.servers[site], &mut self.ctx);
         server.administer(ctx);
         server.settle(ctx);
+    }
+
+    /// A client that has just learnt of a commit may read on all members at once. Not all do,
+    /// because a member without readers promises in another way.
+    fn read_everywhere(&mut self) {
+        if (self.ctx.scenario.locking.as_ref()).is_some_and(|habits| habits.pursues) {
+            for running in self.servers.iter().filter_map(|s| s.running.as_ref()) {
+                self.ctx.check.locks.leased_read(&running.machine);
+            }
+        }
     }
 
     /// Whether a session could still commit under its locks.

@@ -15,6 +15,7 @@ mod lockers;
 mod locking;
 mod model;
 mod network;
+mod polling;
 mod reference;
 mod scenario;
 mod server;
@@ -54,15 +55,27 @@ fn choose_bounds() {
 }
 
 fn run(seed: u64, kind: Kind, plant: Plant) -> Result<Summary, String> {
+    run_world(|| World::new(seed, kind, plant, false))
+}
+
+/// Runs the scenario that a plant turns on, without its bug.
+fn run_control(seed: u64, kind: Kind, plant: Plant) -> Result<Summary, String> {
+    run_world(|| {
+        let mut world = World::new(seed, kind, plant, false);
+        world.ctx.scenario.plant = Plant::None;
+        world
+    })
+}
+
+fn run_world(make: impl FnOnce() -> World) -> Result<Summary, String> {
     choose_bounds();
-    catch_unwind(AssertUnwindSafe(|| {
-        World::new(seed, kind, plant, false).run()
-    }))
-    .map_err(|panic| match panic.downcast::<String>() {
-        Ok(text) => *text,
-        Err(other) => other
-            .downcast_ref::<&str>()
-            .map_or("panic".into(), |s| (*s).to_string()),
+    catch_unwind(AssertUnwindSafe(|| make().run())).map_err(|panic| {
+        match panic.downcast::<String>() {
+            Ok(text) => *text,
+            Err(other) => other
+                .downcast_ref::<&str>()
+                .map_or("panic".into(), |s| (*s).to_string()),
+        }
     })
 }
 
@@ -161,6 +174,7 @@ fn seeds_with_group_locks() {
         "put back",
         "withdrawn",
         "value",
+        "value in line",
         "leased read",
         "relayed",
         "conflict",
@@ -173,7 +187,13 @@ fn seeds_with_group_locks() {
         "enclosed refusal",
         "enclosed locks left open",
         "enclosed locks of a former home",
-        "held answer",
+        "held row",
+        "held old row",
+        "held grant",
+        "held survey",
+        "held without a lease",
+        "dropped answer",
+        "survey without an expelled member",
         "lagging",
         "late",
         "stuck frame",
@@ -200,7 +220,7 @@ fn the_leader_changes_while_enclosed_locks_are_on_their_way() {
         counts.contains_key("enclosed locks across a change of the leader")
     };
     // That is rare, so the search begins at a seed that has had it before.
-    let seed = (167..1000).find(has_it).expect("a seed has that");
+    let seed = (373..1000).find(has_it).expect("a seed has that");
     println!("seed {seed}");
 }
 
@@ -212,6 +232,15 @@ fn seeds_of_trespassers() {
 #[test]
 fn seeds_over_systems() {
     seeds_of_rows(Kind::OverSystem);
+}
+
+#[test]
+fn seeds_of_pollers() {
+    let count = variable("LONG_SEEDS").unwrap_or(6);
+    let counts = seeds_of(Kind::Polling, count).locks;
+    for what in ["held row", "revoke"] {
+        assert!(counts.get(what) >= Some(&count), "too few of \"{what}\"");
+    }
 }
 
 /// Checks who has led and had leases in a few seeds, from the moment at which all had one.
@@ -319,7 +348,7 @@ fn replay() {
     if let Some(seed) = variable("SEED") {
         let name = std::env::var("KIND").unwrap_or_else(|_| format!("{:?}", KINDS[0]));
         let is_it = |kind: &Kind| format!("{kind:?}").eq_ignore_ascii_case(&name);
-        let all = [&KINDS[..], &[Kind::Drifting, Kind::Distant]].concat();
+        let all = [&KINDS[..], &[Kind::Drifting, Kind::Distant, Kind::Polling]].concat();
         let kind = all.iter().copied().find(is_it);
         let kind = kind.unwrap_or_else(|| panic!("KIND is one of {all:?}"));
         return println!("{:?}", World::new(seed, kind, Plant::None, true).run());
@@ -423,45 +452,67 @@ fn trust_in_a_system_is_caught() {
 
 #[test]
 fn plants_in_locks_are_caught() {
-    // The search begins with the seed that has shown the bug before. The test prints it.
     for (plant, symptom, likely) in [
-        (Plant::IgnoresGid, "does not see", 2),
-        (Plant::ReleasesWithoutGid, "does not see", 8),
-        (Plant::NoFence, "lost update", 16),
-        (Plant::NoTimer, "advisory", 48),
+        (Plant::IgnoresGid, "does not see", 7),
+        (Plant::ReleasesWithoutGid, "does not see", 7),
+        (Plant::NoFence, "lost update", 84),
+        (Plant::NoTimer, "advisory", 50),
         (Plant::NoAnnouncement, "both hold", 4),
-        (Plant::NoSearch, "the group never", 21),
+        (Plant::NoSearch, "the group never", 23),
         (Plant::EarlyAcknowledgement, "stale read", 2),
-        (Plant::AnswersAtOnce, "stale read", 1),
-        (Plant::SlowClock, "stale read", 9),
-        (Plant::ValuesWithoutLease, "goes back", 3),
-        (Plant::TrustsPrepared, "wrong verdict", 4),
-        (Plant::TrustsExpelled, "wrong verdict", 64),
+        (Plant::SlowClock, "stale read", 25),
+        (Plant::ValuesWithoutLease, "goes back", 67),
+        (Plant::DrawsOutOfLine, "out of line", 2),
+        (Plant::TrustsPrepared, "wrong verdict", 9),
+        (Plant::TrustsExpelled, "wrong verdict", 43),
         (Plant::TrustsTwins, "wrong verdict", 18),
-        (Plant::IgnoresPrefetchedGid, "does not see", 8),
-        (Plant::KeepsPrefetched, "false deadlock", 35),
+        (Plant::IgnoresPrefetchedGid, "does not see", 58),
+        (Plant::KeepsPrefetched, "false deadlock", 108),
         (Plant::IgnoresOldMembers, "can't read", 1),
         (Plant::LoanWithoutList, "both hold", 1),
-        (Plant::LoanWithoutGid, "does not see", 8),
+        (Plant::LoanWithoutGid, "does not see", 62),
         (Plant::ReturnWithoutLocks, "both hold", 4),
-        (Plant::ReturnWithoutGid, "does not see", 2),
+        (Plant::ReturnWithoutGid, "does not see", 108),
         (Plant::ReturnsUsedValue, "goes back", 2),
         (Plant::RefusesFreeLocks, "without a rival", 2),
-        (Plant::TrustsOwnCopy, "without a rival", 4),
-        (Plant::EndsUnmarked, "without a rival", 4),
-        (Plant::GivesNoNotice, "without a rival", 1),
+        (Plant::TrustsOwnCopy, "without a rival", 105),
+        (Plant::EndsUnmarked, "without a rival", 98),
+        (Plant::GivesNoNotice, "without a rival", 11),
         (Plant::GrantsAllEnclosed, "lost update", 4),
-        (Plant::TrustsFormerHome, "does not see", 145),
+        (Plant::TrustsFormerHome, "does not see", 79),
     ] {
-        // A plant may first show by another symptom.
-        let shows = |seed: &u64| {
-            run(*seed, Kind::GroupLocks, plant).is_err_and(|why| why.contains(symptom))
-        };
-        let mut seeds = std::iter::once(likely).chain(1..=600);
-        let seed = quietly(|| seeds.find(shows));
-        println!(
-            "{plant:?}: seed {}",
-            seed.unwrap_or_else(|| panic!("{plant:?} is not caught"))
-        );
+        shows_as(Kind::GroupLocks, plant, symptom, likely);
+    }
+}
+
+#[test]
+fn plants_in_held_answers_are_caught() {
+    for (plant, symptom, likely) in [
+        (Plant::AnswersAtOnce, "known by a held row", 1),
+        (Plant::ForgetsInherited, "known by a held old row", 13),
+        (Plant::GrantIsNotMet, "known by a held grant", 2),
+        (Plant::OwnHolderIsNotMet, "known by a held grant", 26),
+        (Plant::SurveyIsNotMet, "known by a held survey", 3),
+        (Plant::SurveyGivesUp, "leaves out", 3),
+        (Plant::PromisesNothingItself, "known by a held survey", 30),
+        (Plant::HoldsOnlyWithLease, "stale read", 1),
+    ] {
+        shows_as(Kind::GroupLocks, plant, symptom, likely);
+    }
+    for plant in [Plant::HoldsUnnoticed, Plant::PromisesOnlyAwaited] {
+        shows_as(Kind::Polling, plant, "holds an answer", 1);
+    }
+}
+
+/// The search begins with the seed that has shown the bug before, and prints the one that does now.
+fn shows_as(kind: Kind, plant: Plant, symptom: &str, likely: u64) {
+    // A plant may first show by another symptom.
+    let shows = |seed: &u64| run(*seed, kind, plant).is_err_and(|why| why.contains(symptom));
+    let mut seeds = std::iter::once(likely).chain(1..=600);
+    let seed = quietly(|| seeds.find(shows));
+    let seed = seed.unwrap_or_else(|| panic!("{plant:?} is not caught"));
+    println!("{plant:?}: seed {seed}");
+    if let Err(why) = run_control(seed, kind, plant) {
+        panic!("seed {seed} fails without {plant:?}, too: {why}");
     }
 }

@@ -1,6 +1,7 @@
 //! What a seed decides before the first event: size, pace, faults.
 
 use crate::lockers::habits::Habits;
+use crate::polling;
 use crate::system::{Flaws, SYSTEMS};
 use crate::weather::Weather;
 use pgr_core::certifier::parameters::GroupParameters;
@@ -64,10 +65,30 @@ pub enum Plant {
     EarlyAcknowledgement,
     /// A reader tells of all that its member shows.
     AnswersAtOnce,
+    /// A reader takes the rows that its server had at its start for promised.
+    ForgetsInherited,
+    /// The answer after a grant does not wait for the grant's GID.
+    GrantIsNotMet,
+    /// Nor does it wait for a holder of its own member that has ended since the grant.
+    OwnHolderIsNotMet,
+    /// The answer after a survey does not wait for what the other members have delivered.
+    SurveyIsNotMet,
+    /// A survey of writers does not wait for a silent member.
+    SurveyGivesUp,
+    /// An answer waits for the promises of the other members, and not for that of its own.
+    PromisesNothingItself,
+    /// A member without a read lease holds no answer.
+    HoldsOnlyWithLease,
+    /// The lock manager does not learn that a session holds its answer.
+    HoldsUnnoticed,
+    /// Members promise only the commits whose COMMIT waits for that.
+    PromisesOnlyAwaited,
     /// A clock is far slower than leases allow for.
     SlowClock,
     /// The home of the sequence hands out values although its lease has run out.
     ValuesWithoutLease,
+    /// The home of the sequence does not learn that a transaction with a new id is going to draw.
+    DrawsOutOfLine,
     /// Verdicts rely on the locks that PREPARE has given up.
     TrustsPrepared,
     /// Verdicts rely on the locks of a foreign commit whose member was expelled.
@@ -117,6 +138,8 @@ pub enum Kind {
     Drifting,
     /// The same, but a minority is far away for most of that time.
     Distant,
+    /// Sessions only read what others commit without waiting, and then a follower stands still.
+    Polling,
 }
 
 /// What the first checkpoint says of the group.
@@ -212,7 +235,9 @@ impl Scenario {
 
     pub fn of(rng: &mut Rng, kind: Kind, plant: Plant) -> Scenario {
         let is_long = matches!(kind, Kind::Drifting | Kind::Distant);
-        let calm = is_long || rng.per_mille(if kind == Kind::GroupLocks { 200 } else { 150 });
+        let calm = is_long
+            || kind == Kind::Polling
+            || rng.per_mille(if kind == Kind::GroupLocks { 200 } else { 150 });
         let weight = |rng: &mut Rng, max| {
             if rng.per_mille(500) {
                 rng.below(max)
@@ -295,6 +320,7 @@ impl Scenario {
         match kind {
             Kind::GroupLocks => scenario.with_locks(rng, calm),
             Kind::Drifting | Kind::Distant => scenario.for_minutes(rng, kind),
+            Kind::Polling => scenario.for_polling(rng),
             Kind::Trespassers | Kind::OverSystem => scenario,
         }
     }
@@ -326,6 +352,21 @@ impl Scenario {
         }
     }
 
+    fn for_polling(self, rng: &mut Rng) -> Scenario {
+        Scenario {
+            locking: Some(Habits {
+                reading: 1000,
+                only_reads: true,
+                declining: rng.pick(&[None, Some(0), Some(1)]),
+                ..Habits::brisk(rng)
+            }),
+            transactions: u64::MAX,
+            safety_ticks: polling::TICKS,
+            weather: Weather::default(),
+            ..self.for_minutes(rng, Kind::Polling)
+        }
+    }
+
     /// Leases need a quicker network and disk than the order does. Sessions that change rows take
     /// no locks of the group, so verdicts can rely on these only in the seeds without them.
     fn with_locks(self, rng: &mut Rng, calm: bool) -> Scenario {
@@ -338,6 +379,14 @@ impl Scenario {
                     ..Faults::default()
                 },
                 4000,
+            ),
+            false if !calm && self.plant == Plant::ForgetsInherited => (
+                Faults {
+                    crash: 1,
+                    stall_helpers: 2,
+                    ..Faults::default()
+                },
+                1000,
             ),
             false => (self.faults.clone(), self.fault_every * 2),
         };

@@ -44,6 +44,8 @@ impl Server {
         );
         let shown = GroupState::from_u32(running.machine.reports.online_as.load(Relaxed));
         let shown = shown.filter(|shown| stats.state == GroupState::Online && shown.yields());
+        let declining = ctx.scenario.locking.as_ref().and_then(|h| h.declining);
+        let declines = declining == Some(self.site) && !ctx.healed;
         let condition = Condition {
             vitals: Vitals {
                 state: shown.unwrap_or(stats.state),
@@ -53,6 +55,7 @@ impl Server {
             },
             flushed: self.db.flushed,
             lag_bound: Some(Duration::from_secs(1)),
+            wants_lease: declines.then_some(false),
             drains: ctx.now < self.drains_until && !ctx.healed,
             ..Condition::default()
         };

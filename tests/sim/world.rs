@@ -393,6 +393,9 @@ impl World {
         while self.ctx.now < safety_end {
             self.turn();
             if self.ctx.now >= next_look {
+                if (self.ctx.scenario.locking.as_ref()).is_some_and(|habits| habits.only_reads) {
+                    self.follow_polling(next_look);
+                }
                 next_look += TICK_MS;
                 self.note_roles(&mut roles);
             }

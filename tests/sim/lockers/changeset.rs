@@ -4,7 +4,8 @@ use crate::scenario::Plant;
 use pgr_core::certifier::pins::{self, PinStep};
 use pgr_core::changeset::encode::Builder;
 use pgr_core::changeset::header::{
-    FLAG_DETACHED, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED,
+    FLAG_DETACHED, FLAG_GROUP_XID, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT,
+    FLAG_TABLES_COVERED,
 };
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::codec::Codec;
@@ -14,6 +15,7 @@ use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
 use pgr_core::writeset::table_mode::{self, Coarse, ROW_LOCKER, WRITER};
+use pgr_core::xact_log::message::{self, Message as AboutIds};
 use std::collections::BTreeMap;
 
 /// The OIDs of these tables are above those of the other sessions' tables.
@@ -65,6 +67,8 @@ pub struct Changeset {
     pub changes_schema: bool,
     /// How many further values of the sequence it asks for.
     pub values: u64,
+    /// What it says about the id of its transaction.
+    pub about_ids: Option<AboutIds>,
     /// The locks that it has from the group.
     pub locks: Vec<(Lock, Gid)>,
     /// The row locks that it has put off until COMMIT.
@@ -84,6 +88,7 @@ impl Changeset {
             step,
             changes_schema: false,
             values: 0,
+            about_ids: None,
             locks: Vec::new(),
             put_off: Vec::new(),
             enclosed: Vec::new(),
@@ -105,6 +110,7 @@ impl Changeset {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         flag(!is_lax, FLAG_STRICT)
             | flag(self.claim.is_none() || self.is_hold(), FLAG_DETACHED)
+            | flag(self.about_ids.is_some(), FLAG_GROUP_XID)
             | flag(self.step.is_some(), FLAG_PINS)
             | flag(self.changes_schema, FLAG_SCHEMA | FLAG_TABLES_COVERED)
             | FLAG_RISING_TIME
@@ -116,6 +122,11 @@ impl Changeset {
         if let Some(step) = &self.step {
             builder
                 .message(pins::PREFIX, &step.encoded())
+                .expect("a Vec is never full");
+        }
+        if let Some(about_ids) = &self.about_ids {
+            builder
+                .message(message::PREFIX, &about_ids.encoded())
                 .expect("a Vec is never full");
         }
         builder

@@ -5,18 +5,32 @@ use super::changeset::Changeset;
 use super::reference::Reference;
 use super::rivals::Rivals;
 use pgr_core::certifier::pins::PinStep;
+use pgr_core::gcs::TICK_MS;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::limits::DRAW_TICKS;
 use pgr_core::locks::directory::{Directory, Order};
 use pgr_core::locks::enclosed::Decision;
 use pgr_core::locks::key::{Lock, Space};
+use pgr_core::locks::server::Server;
 use pgr_core::sequence::Range;
 use std::collections::{BTreeMap, BTreeSet};
+use support::machine::Machine;
 
 /// Who has sent a changeset: its member, the slot of its session, and its number there.
 pub type Sender = (MemberId, Incarnation, usize, u64);
 
 /// How often each kind of thing has happened.
 pub type Counts = BTreeMap<&'static str, u64>;
+
+/// A session's place in the line for a value.
+#[derive(Clone, Copy)]
+pub struct Turn {
+    /// The GID that has given its transaction an id.
+    pub id: Gid,
+    /// When it asked for that, and the version of the directory then.
+    pub asked: u64,
+    pub version: u64,
+}
 
 #[derive(Default)]
 pub struct Checker {
@@ -42,9 +56,21 @@ pub struct Checker {
     pub reference: Reference,
     /// Last GID that was committed under each lock.
     committed: BTreeMap<Lock, Gid>,
-    /// Highest GID whose client was told of its commit.
-    pub acknowledged: Gid,
+    /// Highest GID of whose commit any client has learnt.
+    pub learnt: Gid,
+    /// How the first one has.
+    learnt_by: &'static str,
+    /// Highest GID whose session has ended its transaction.
+    pub ended: Gid,
+    /// Highest GID whose COMMIT waits for promises.
+    pub awaited: Gid,
+    /// For the commits of these sessions, the member and the fencing token of their locks.
+    origins: BTreeMap<Gid, (MemberId, u64)>,
+    /// For some sites, the µs for which their sessions may hold an answer.
+    pub hold_limits: BTreeMap<usize, u64>,
     values: BTreeMap<Space, BTreeSet<i64>>,
+    /// The values that sessions have got in line, by the GIDs of their ids.
+    in_line: BTreeMap<Gid, i64>,
     pub rivals: Rivals,
     /// The leader that has delivered last.
     pub leader: MemberId,
@@ -55,6 +81,51 @@ pub struct Checker {
 impl Checker {
     pub fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// A client learns of a commit, and so of all earlier ones.
+    pub fn learns(&mut self, gid: Gid, by: &'static str) {
+        if gid > self.learnt {
+            (self.learnt, self.learnt_by) = (gid, by);
+        }
+    }
+
+    /// A statement begins on a server. If it has a lease, it must see all that clients have learnt.
+    pub fn leased_read(&mut self, machine: &Machine) {
+        if let Some(promised) = machine.lock_state.fresh_from(machine.now()) {
+            let (seen, needed) = (promised.max(machine.visible()), self.learnt);
+            let by = self.learnt_by;
+            assert!(
+                seen >= needed,
+                "stale read: {seen} after {needed}, known by a {by}"
+            );
+            self.count("leased read");
+        }
+    }
+
+    /// A session has held its answer for so many µs.
+    pub fn holds_answer(&self, site: usize, time: u64) {
+        let is_in_time = self.hold_limits.get(&site).is_none_or(|max| time <= *max);
+        assert!(is_in_time, "site {site} holds an answer for {time} µs");
+    }
+
+    /// The members that hold locks, with their fencing tokens.
+    pub fn tokens(&self) -> Vec<(MemberId, u64)> {
+        let members = self.directory.fencing_tokens.keys();
+        Vec::from_iter(members.map(|member| (*member, self.directory.fencing_token(*member))))
+    }
+
+    pub fn origin(&self, gid: Gid) -> Option<MemberId> {
+        self.origins.get(&gid).map(|(member, _)| *member)
+    }
+
+    /// The last commit with locks under this fencing token.
+    pub fn last_commit(&self, member: MemberId, fencing_token: u64) -> Gid {
+        let last = self
+            .origins
+            .iter()
+            .rfind(|(_, of)| **of == (member, fencing_token));
+        last.map_or(Gid::ZERO, |(gid, _)| *gid)
     }
 
     /// A member begins or ceases to lag.
@@ -151,6 +222,10 @@ impl Checker {
         assert_eq!(wrong, None);
         if !changeset.is_hold() {
             self.passed.insert(sender);
+            if let Some(claim) = changeset.claim {
+                self.origins.insert(gid, (sender.0, claim.fencing_token));
+                self.awaited = if claim.is_awaited { gid } else { self.awaited };
+            }
             let put_off = changeset.put_off.iter().filter(|_| has_locks);
             let all = locks.iter().map(|(lock, _)| lock).chain(put_off);
             self.committed.extend(all.map(|lock| (*lock, gid)));
@@ -234,5 +309,24 @@ impl Checker {
             "{space:?} goes back to {value}, after {before}"
         );
         self.count("value");
+    }
+
+    /// A session has got this value in its turn. Values follow the order of ids, unless the home
+    /// may have moved, or given up on the session.
+    pub fn value_in_line(&mut self, turn: Turn, value: i64, now: u64) {
+        // The first tick may come at once, and clocks differ by up to a tenth.
+        let patience = u64::from(DRAW_TICKS - 1) * TICK_MS * 900;
+        if now - turn.asked >= patience || turn.version != self.directory.version {
+            return;
+        }
+        let lower = self.in_line.range(..turn.id).next_back();
+        let higher = self.in_line.range(turn.id..).next();
+        assert!(
+            lower.is_none_or(|(_, v)| *v < value) && higher.is_none_or(|(_, v)| *v > value),
+            "value {value} for the id of GID {} is out of line with {lower:?} and {higher:?}",
+            turn.id
+        );
+        self.in_line.insert(turn.id, value);
+        self.count("value in line");
     }
 }

@@ -24,6 +24,8 @@ pub struct Habits {
     pub leaves_table: bool,
     /// Statements that draw a value of the sequence, in place of a transaction.
     pub drawing: u64,
+    /// Those of them that get an id first, and draw in the order of ids.
+    pub lining_up: u64,
     /// The values that the home of the sequence gets at a time.
     pub stock: u64,
     /// Transactions that ask for their locks ahead.
@@ -44,6 +46,22 @@ pub struct Habits {
     pub optimism: u64,
     /// Steps of a foreign commit in which its member gives up all locks.
     pub resigning: u64,
+    /// Statements between transactions that read a row, and wait until they may answer.
+    pub reading: u64,
+    /// Those of them whose row is older than the last start of its server.
+    pub reading_old: u64,
+    /// Whether these sessions do nothing but read.
+    pub only_reads: bool,
+    /// Locks after which a statement ends, and answers.
+    pub telling: u64,
+    /// Statements that look for the open writers of all members.
+    pub surveying: u64,
+    /// Commits that wait for no promise.
+    pub hurrying: u64,
+    /// Whether a client reads on all members as soon as it learns of a commit.
+    pub pursues: bool,
+    /// The site that wants no read lease until the faults end.
+    pub declining: Option<usize>,
 }
 
 impl Habits {
@@ -56,7 +74,38 @@ impl Habits {
             blurring: 900,
             ..any
         };
+        let curious = Habits {
+            dawdling: any.dawdling.min(500),
+            elects: false,
+            drawing: 0,
+            reading: 300,
+            telling: 1000,
+            surveying: 300,
+            hurrying: 1000,
+            pursues: true,
+            ..any
+        };
         match plant {
+            Plant::AnswersAtOnce
+            | Plant::GrantIsNotMet
+            | Plant::OwnHolderIsNotMet
+            | Plant::SurveyIsNotMet
+            | Plant::SurveyGivesUp
+            | Plant::PromisesNothingItself => curious,
+            // Any held answer would get the promises made.
+            Plant::ForgetsInherited => Habits {
+                reading_old: 1000,
+                telling: 0,
+                surveying: 0,
+                drawing: 950,
+                declining: None,
+                ..curious
+            },
+            Plant::HoldsOnlyWithLease => Habits {
+                declining: Some(1),
+                ..curious
+            },
+            Plant::EarlyAcknowledgement => Habits { hurrying: 0, ..any },
             Plant::TrustsPrepared | Plant::TrustsTwins => Habits {
                 preparing: 200,
                 ..busy
@@ -69,6 +118,7 @@ impl Habits {
             },
             Plant::ValuesWithoutLease => Habits {
                 drawing: 1000,
+                lining_up: 0,
                 stock: 5000,
                 ..any
             },
@@ -81,6 +131,12 @@ impl Habits {
                 guessing: 0,
                 drawing: 250,
                 dawdling: any.dawdling.min(900),
+                ..any
+            },
+            Plant::DrawsOutOfLine => Habits {
+                drawing: 950,
+                lining_up: 1000,
+                borrowing: 0,
                 ..any
             },
             Plant::NoTimer => Habits {
@@ -142,6 +198,12 @@ impl Habits {
             blurring: 0,
             trespassing: 0,
             optimism: 0,
+            lining_up: 0,
+            reading: 100,
+            telling: 0,
+            surveying: 0,
+            hurrying: 0,
+            declining: None,
             ..Habits::random(rng, false)
         }
     }
@@ -157,6 +219,7 @@ impl Habits {
             fetching: rng.pick(&[0, 100]),
             leaves_table: false,
             drawing: rng.pick(&[250, 250, 250, 950]),
+            lining_up: rng.pick(&[0, 0, 500, 1000]),
             stock: rng.pick(&[8, 8, 500]),
             guessing: rng.pick(&[0, 300, 1000]),
             borrowing: rng.pick(&[0, 200, 1000]),
@@ -167,6 +230,14 @@ impl Habits {
             trespassing: rng.pick(&[0, 0, 0, 100]),
             optimism: rng.pick(&[0, 0, 300, 700]),
             resigning: rng.pick(&[0, 30]),
+            reading: rng.pick(&[0, 100, 300]),
+            reading_old: 100,
+            only_reads: false,
+            telling: rng.pick(&[0, 100, 1000]),
+            surveying: rng.pick(&[0, 0, 100]),
+            hurrying: rng.pick(&[0, 0, 500, 1000]),
+            pursues: rng.per_mille(500),
+            declining: rng.pick(&[None, None, None, Some(0), Some(1)]),
         }
     }
 }

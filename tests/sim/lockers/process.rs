@@ -10,6 +10,7 @@ use pgr_core::locks::key::Space;
 use pgr_core::locks::lock_state::{BackendLockState, SharedLockState};
 use pgr_core::locks::request::{Answer, Question, WaitPolicy};
 use pgr_core::locks::server::Server;
+use pgr_core::locks::survey::Findings;
 use pgr_core::locks::table::Table;
 use pgr_core::session::locker::backend::{Awaited, Backend, Failure, Note};
 use pgr_core::session::locker::state::{Refusal, State};
@@ -38,6 +39,7 @@ pub enum Message {
 pub enum Reply {
     Answer(Answer),
     Grant(Grant),
+    Findings(Findings),
 }
 
 /// Why a statement fails.
@@ -73,6 +75,8 @@ pub struct Memory {
     pub statement: Cell<Statement>,
     /// The GID of the session's last commit.
     pub committed: Cell<Gid>,
+    /// The highest GID of a grant.
+    pub granted: Cell<Gid>,
     questions: Cell<u64>,
     /// The last question for a lock that does not wait.
     tried: Cell<u64>,
@@ -106,6 +110,7 @@ impl Process {
             }),
             statement: Cell::default(),
             committed: Cell::default(),
+            granted: Cell::default(),
             questions: Cell::default(),
             tried: Cell::default(),
             inbox: RefCell::default(),
@@ -123,7 +128,7 @@ impl Process {
         self.events.borrow_mut().push(what);
     }
 
-    fn reply(&self, wanted: u64) -> Option<Reply> {
+    pub fn reply(&self, wanted: u64) -> Option<Reply> {
         let mut inbox = self.inbox.borrow_mut();
         let mut replies = std::iter::from_fn(|| inbox.pop_front());
         replies.find_map(|(number, reply)| (number == wanted).then_some(reply))
@@ -308,7 +313,7 @@ impl Backend for Process {
                 ..grant
             }),
             Reply::Grant(grant) => Some(grant),
-            Reply::Answer(_) => None,
+            Reply::Answer(_) | Reply::Findings(_) => None,
         })
     }
 
@@ -330,7 +335,9 @@ impl Backend for Process {
     async fn await_visible(&self, gid: Gid) -> Result<(), Error> {
         let is_visible = || self.machine.visible() >= gid || self.plant == Plant::IgnoresGid;
         let found = self.sleep_until(None, true, || Ok(is_visible().then_some(())));
-        found.await?.ok_or(Error::Failed(Failure::Unavailable))
+        found.await?.ok_or(Error::Failed(Failure::Unavailable))?;
+        self.granted.update(|last| last.max(gid));
+        Ok(())
     }
 
     async fn ask_quietly(&self, question: Question, limit: Option<Duration>) {

@@ -2,17 +2,19 @@
 //! for the group's locks, prefetches and releases them.
 
 mod ahead;
+mod answers;
 mod commit;
 
 use super::changeset::{Changeset, RowUse};
-use super::check::Checker;
+use super::check::{Checker, Turn};
 use super::habits::Habits;
 use super::maintenance_workers::ENDLESS;
 use super::process::{DEADLOCK_TIMEOUT, Error, Message, Process, Reply, Statement, Surroundings};
 use super::rivals::{Knowledge, Wanted};
 use crate::scenario::Plant;
+use answers::{Held, Survey};
 use commit::Ending;
-use pgr_core::ids::Gid;
+use pgr_core::ids::{Gid, MemberId};
 use pgr_core::limits::READ_LEASE;
 use pgr_core::locks::ahead::Grant;
 use pgr_core::locks::job::{Job, Work};
@@ -22,6 +24,7 @@ use pgr_core::locks::server::Server;
 use pgr_core::session::locker::backend::{Backend, Failure};
 use pgr_core::session::locker::state::Refusal;
 use pgr_core::session::locker::{Drawn, Locker, Outcome, search_again};
+use pgr_core::xact_log::message::Message as AboutIds;
 use std::pin::Pin;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -36,10 +39,12 @@ pub const SEQUENCE: Space = Space(16_430, 7);
 pub struct Context<'a> {
     pub now: u64,
     pub site: usize,
+    pub member: MemberId,
     pub machine: &'a Machine,
     pub habits: &'a Habits,
     pub plant: Plant,
     pub is_granting: bool,
+    pub is_online: bool,
     /// Whether its member knows that no other has the previous release.
     pub may_enclose: bool,
     pub rng: &'a mut Rng,
@@ -62,6 +67,8 @@ enum State {
     Granted(Lock),
     /// It waits for its own request for values. This was the highest one when it began to draw.
     Restocking(i64),
+    /// It waits for the id with which it is going to draw. This was the highest value then.
+    Opening(i64),
     Multicast,
     /// Its keys are pinned from this GID on, and foreign servers commit.
     Held(Gid),
@@ -69,6 +76,8 @@ enum State {
     /// Its transaction ends, and has committed with this GID unless that is 0.
     Ending(Ending, Gid),
     Acknowledging(Gid),
+    Surveying(Survey),
+    Holding(Held),
 }
 
 /// Why a changeset did not get the locks that it has enclosed.
@@ -106,6 +115,12 @@ pub struct Session {
     call: Option<Call>,
     /// What its member showed when the transaction began.
     began: Gid,
+    /// What its server showed when it started.
+    shown_at_start: Gid,
+    /// The members that had fencing tokens when it began its survey, with these.
+    surveyed: Vec<(MemberId, u64)>,
+    /// Its place in the line for a value of the sequence.
+    turn: Option<Turn>,
     /// The locks that the transaction still wants, last first.
     plan: Vec<Lock>,
     /// That of its member when the transaction began; 0 without a transaction.
@@ -118,6 +133,8 @@ pub struct Session {
     trespassed: Option<RowUse>,
     /// The changeset that follows when its keys are pinned.
     held: Option<Changeset>,
+    /// Whether its COMMIT waits for promises, as all do but `eventual` ones.
+    is_awaited: bool,
     /// That of its last changeset.
     pub number: u64,
     /// When it has the group search for a deadlock of its wait on this server.
@@ -145,12 +162,16 @@ impl Session {
             state: State::Ready,
             call: None,
             began: Gid::ZERO,
+            shown_at_start: machine.visible(),
+            surveyed: Vec::new(),
+            turn: None,
             plan: Vec::new(),
             fencing_token: 0,
             put_off: None,
             enclosing: None,
             trespassed: None,
             held: None,
+            is_awaited: true,
             number: 0,
             next_search: 0,
             known: Default::default(),
@@ -302,6 +323,11 @@ impl Session {
             Returned::Drawn(drawn, before) => {
                 if let Drawn::Value(value) = drawn {
                     c.check.value(SEQUENCE, value, before);
+                    // A borrower asks nobody, and a member that fails delays or loses turns.
+                    let is_orderly = !c.habits.has_faults && c.habits.borrowing == 0;
+                    if let Some(turn) = self.turn.filter(|_| is_orderly) {
+                        c.check.value_in_line(turn, value, c.now);
+                    }
                 }
                 self.locker.transaction_ended();
             }
@@ -404,46 +430,43 @@ impl Session {
                     self.draw(c, before, gid.unwrap_or_default());
                 }
             }
+            State::Opening(before) => {
+                if let Some(gid) = self.verdict.take() {
+                    self.turn = (self.turn.zip(gid)).map(|(turn, id)| Turn { id, ..turn });
+                    self.draw(c, before, gid.unwrap_or_default());
+                }
+            }
+            State::Surveying(survey) => self.await_findings(c, survey),
+            State::Holding(held) => self.hold(c, held),
             _ => self.step_to_end(c, may_begin),
-        }
-    }
-
-    /// A reader has met the last commit that its member shows. Its client learns of that if the
-    /// answer need not be held; otherwise it may ask for the promises.
-    fn tell_what_shows(&mut self, c: &mut Context<'_>, may_ask: bool) {
-        let (lock_state, gid) = (&c.machine.lock_state, c.machine.visible());
-        if !lock_state.has_group() {
-            return;
-        }
-        if lock_state.is_promised(gid, gid) || c.plant == Plant::AnswersAtOnce {
-            c.check.acknowledged = c.check.acknowledged.max(gid);
-        } else if may_ask && c.rng.per_mille(100) {
-            c.check.count("held answer");
-            self.locker.0.hint(Question::Spread { gid });
         }
     }
 
     fn begin(&mut self, c: &mut Context<'_>, may_begin: bool) {
         c.check.rivals.ends((c.site, self.slot), c.now);
         let lock_state = &c.machine.lock_state;
-        if let Some(promised) = lock_state.fresh_from(c.machine.now()) {
-            let (seen, needed) = (promised.max(c.machine.visible()), c.check.acknowledged);
-            assert!(seen >= needed, "stale read: {seen} after {needed}");
-            c.check.count("leased read");
-        }
-        self.tell_what_shows(c, may_begin);
-        if !may_begin
+        c.check.leased_read(c.machine);
+        if self.read(c, may_begin)
+            || !may_begin
+            || c.habits.only_reads
             || lock_state.fencing_token() == 0
             || !lock_state.is_confirmed(c.machine.now(), READ_LEASE) && c.rng.per_mille(900)
         {
             return;
+        }
+        if c.rng.per_mille(c.habits.surveying) {
+            return self.survey(c);
         }
         if c.rng.per_mille(500) {
             self.locker.request_done();
         }
         self.change_loan_requests(c);
         if c.rng.per_mille(c.habits.drawing) {
-            return self.draw(c, c.check.highest(SEQUENCE), Gid::ZERO);
+            self.turn = None;
+            return match c.may_enclose && c.rng.per_mille(c.habits.lining_up) {
+                true => self.open_to_draw(c),
+                false => self.draw(c, c.check.highest(SEQUENCE), Gid::ZERO),
+            };
         }
         (self.fencing_token, self.began) = (lock_state.fencing_token(), c.machine.visible());
         self.local(c, |local| local.transaction += 1);
@@ -484,13 +507,39 @@ impl Session {
         }
     }
 
+    /// Gets an id before a value, as `drawing` of `src/worker/group_xid.rs` does.
+    fn open_to_draw(&mut self, c: &mut Context<'_>) {
+        let about_ids = match c.plant {
+            Plant::DrawsOutOfLine => AboutIds::Open {},
+            _ => AboutIds::OpenToDraw {
+                database: SEQUENCE.1,
+                sequence: SEQUENCE.0,
+                slot: self.slot as u32,
+            },
+        };
+        let changeset = Changeset {
+            about_ids: Some(about_ids),
+            ..Changeset::empty(c.rng.next_u64(), None)
+        };
+        self.multicast(c, changeset);
+        self.turn = Some(Turn {
+            id: Gid::ZERO,
+            asked: c.now,
+            version: c.check.directory.version,
+        });
+        self.state = State::Opening(c.check.highest(SEQUENCE));
+    }
+
     fn draw(&mut self, c: &mut Context<'_>, before: i64, after: Gid) {
         let statement = Statement {
             is_draw: true,
             ..Statement::default()
         };
+        let is_in_line = self.turn.is_some();
         self.execute(c, (statement, 0), async move |locker| {
-            let drawn = locker.draw(SEQUENCE, after, false, || Ok(true)).await?;
+            let drawn = locker
+                .draw(SEQUENCE, after, is_in_line, || Ok(true))
+                .await?;
             Ok(Returned::Drawn(drawn, before))
         });
     }
@@ -576,15 +625,17 @@ impl Session {
     /// What PostgreSQL's lock manager and heap do, with `src/worker/locks/local_wait.rs`.
     fn take_locally(&mut self, c: &mut Context<'_>, lock: Lock) {
         if c.machine.rivals(self.slot, lock).is_empty() {
-            self.local(c, |local| {
+            let has_waited = self.local(c, |local| {
                 local.held.push((lock, c.machine.visible()));
-                local.awaited = None;
+                local.awaited.take().is_some()
             });
             self.state = State::Ready;
             self.watch(c);
             c.taken = (self.fencing_token != 0 && !self.puts_off(lock)).then_some(lock);
             if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive {
                 self.delegate(c, lock.key.id as u32);
+            } else if c.taken.is_some() && self.state == State::Ready {
+                self.tell_of_grant(c, lock, has_waited);
             }
             return;
         }

@@ -75,7 +75,8 @@ impl Session {
         self.give_back(c);
         self.locker.end_loans();
         let put_off = self.put_off.clone().unwrap_or_default();
-        let claim = self.locker.claim(true, |_| put_off.is_empty());
+        self.is_awaited = !c.rng.per_mille(c.habits.hurrying);
+        let claim = self.locker.claim(self.is_awaited, |_| put_off.is_empty());
         let mut claim = claim.expect("it has its locks");
         // A reader's changeset does not rely on its table locks.
         let mut locks = match claim.fencing_token {
@@ -179,6 +180,7 @@ impl Session {
             }
             State::Ending(Ending::Objects, gid) => {
                 self.end_locally(c);
+                c.check.ended = c.check.ended.max(gid);
                 self.execute(c, (Statement::default(), 0), async move |locker| {
                     locker.unlocked_all(|_| false).await;
                     Ok(Returned::Ended(gid))
@@ -187,7 +189,7 @@ impl Session {
             State::Acknowledging(gid)
                 if lock_state.acknowledged() >= gid || c.plant == Plant::EarlyAcknowledgement =>
             {
-                c.check.acknowledged = c.check.acknowledged.max(gid);
+                c.check.learns(gid, "COMMIT");
                 self.state = State::Ready;
             }
             _ => {}
@@ -243,7 +245,7 @@ impl Session {
     }
 
     pub(super) fn ended(&mut self, gid: Gid) {
-        if gid != Gid::ZERO {
+        if gid != Gid::ZERO && self.is_awaited {
             self.state = State::Acknowledging(gid);
         }
     }
