@@ -63,9 +63,7 @@ pub fn hold() -> Result<()> {
     prepare::give_back(&relations)?;
     let xid = transaction::xid()?;
     state::transaction(|t| t.pinning = Some(xid));
-    let may_be_late = serializable::may_be_late()
-        && !captured::has_changed_schema()
-        && !shmem::group().may_have_previous_release();
+    let may_be_late = serializable::may_be_late() && !shmem::group().may_have_previous_release();
     let flags = if may_be_late { FLAG_MAY_BE_LATE } else { 0 };
     let gid = detached::send_step(flags, &PinStep::Hold { xid }, &keys, claim)?.verdict()?;
     ask::await_grant(gid.ok_or_else(errors::closed)?)?;

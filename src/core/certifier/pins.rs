@@ -22,7 +22,7 @@ use crate::limits::{FOREIGN_COMMIT_MICROS, PINNED_KEYS_MAX};
 use crate::locks::key::Lock;
 use crate::past::verdicts;
 use crate::writeset::database::existence;
-use crate::writeset::footprint::Access;
+use crate::writeset::footprint::{Access, is_read};
 use crate::writeset::key::{
     KEY_BLIND, KEY_LOCK_ONLY, KEY_PLAIN, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY,
 };
@@ -259,11 +259,6 @@ struct Pinned {
 fields!(Pinned { holder, pins });
 
 impl Pinned {
-    fn of_hash(&self, hash: u64) -> impl Iterator<Item = &Pin> {
-        let from = self.pins.partition_point(|pin| pin.hash < hash);
-        (self.pins[from..].iter()).take_while(move |pin| pin.hash == hash)
-    }
-
     fn is_untimed(&self) -> bool {
         matches!(self.holder, Holder::Committing { since: NO_TIME, .. })
     }
@@ -319,7 +314,10 @@ impl Pins {
     #[must_use]
     pub fn next_holder(&self, hash: u64, mode: LockMode, after: Gid) -> Option<Gid> {
         let is_in_way = |pinned: &Pinned| {
-            let mut same = pinned.of_hash(hash);
+            let from = pinned.pins.partition_point(|pin| pin.hash < hash);
+            let mut same = pinned.pins[from..]
+                .iter()
+                .take_while(|pin| pin.hash == hash);
             pinned.holder.name().is_some()
                 && same.any(|pin| pin.flags & KEY_READ == 0 && pin.mode.conflicts(mode))
         };
@@ -437,7 +435,7 @@ impl Pins {
         let is_own = |(pin, _): &(Pin, Place)| own.binary_search(pin).is_ok();
         let keys = keys.map(|key| placed(&key).filter(is_own).map_or(key, passed));
         let may_be_late = header.flags & (FLAG_MAY_BE_LATE | FLAG_SCHEMA) == FLAG_MAY_BE_LATE;
-        let may_overtake = may_be_late && step.is_none();
+        let may_overtake = may_be_late && (step.is_none() || holder.is_some());
         let overtaken = self.check(keys.clone(), header, holder.is_some(), may_overtake)?;
         let mut pins = BTreeMap::new();
         if holder.is_some() {
@@ -465,13 +463,13 @@ impl Pins {
         let Verdict::Pass { gid, .. } = verdict else {
             return Ok(verdict);
         };
-        (self.yielding).extend(
-            overtaken
-                .into_iter()
-                .map(|late| (late, Some(Gid(gid.0 - 1)))),
-        );
+        for late in &overtaken {
+            let before = self.yielding.entry(*late).or_default();
+            before.get_or_insert(Gid(gid.0 - 1));
+        }
         if let Some(holder) = holder {
-            let yields = may_be_late && holder.name().is_none();
+            // No writer that has made another one late becomes so itself.
+            let yields = may_be_late && holder.name().is_none() && overtaken.is_empty();
             let (pins, places) = pins.into_iter().unzip();
             self.insert(gid, Pinned { holder, pins });
             if certifier.summary.is_some() {
@@ -487,12 +485,19 @@ impl Pins {
         (self.yielding.iter()).filter_map(|(gid, snapshot)| Some((*gid, (*snapshot)?)))
     }
 
-    /// What one of them has written in the tables of users, in ascending order.
+    /// What one of them has written in the tables of users, in ascending order. A table that it has
+    /// locked against writers counts as a whole, because its schema may change.
     #[must_use]
     pub fn written_by(&self, late: Gid) -> Vec<Access> {
         let pins = self.holders[&late].pins.iter().zip(&self.places[&late]);
         let is_write = |(pin, place): &(&Pin, &Place)| {
-            pin.flags & (KEY_READ | KEY_LOCK_ONLY) == 0 && place.relation >= FIRST_NORMAL_OID
+            let is_whole = place.is_exact && pin.mode == LockMode::Update;
+            let spared = if is_whole {
+                KEY_READ
+            } else {
+                KEY_READ | KEY_LOCK_ONLY
+            };
+            pin.flags & spared == 0 && place.relation >= FIRST_NORMAL_OID
         };
         pins.filter(is_write).map(Pin::access).collect()
     }
@@ -555,15 +560,15 @@ impl Pins {
         }
     }
 
-    /// Fails if a pin refuses one of the keys. Returns the foreign commits that become late by them.
+    /// Fails if a pin refuses one of the keys. Returns the foreign commits whose reads they overwrite.
     fn check(
         &self,
-        mut keys: impl Iterator<Item = Key> + Clone,
+        keys: impl Iterator<Item = Key> + Clone,
         header: &Header,
         is_pinned: bool,
         may_overtake: bool,
     ) -> Result<BTreeSet<Gid>, Refusal> {
-        let mut late = BTreeSet::from_iter(self.late().map(|(gid, _)| gid));
+        let mut overtaken = BTreeSet::new();
         for key in keys.clone() {
             let lowest = Pin {
                 hash: key.hash,
@@ -574,27 +579,28 @@ impl Pins {
             for (pin, holders) in same.filter(|(pin, _)| pin.refuses(&key, header, is_pinned)) {
                 let has_it = |gid: &&Gid| self.holders[gid].pins.binary_search(pin).is_ok();
                 let yielding = self.yielding.keys().filter(has_it);
-                let is_read = pin.flags & KEY_READ != 0 && key.relation >= FIRST_NORMAL_OID;
-                if !(may_overtake && is_read && yielding.clone().count() == *holders as usize) {
+                let is_of_reader = pin.flags & KEY_READ != 0 && key.relation >= FIRST_NORMAL_OID;
+                if !(may_overtake && is_of_reader && yielding.clone().count() == *holders as usize)
+                {
                     return Err(Refusal::Pinned(key.relation));
                 }
-                late.extend(yielding);
+                overtaken.extend(yielding);
             }
         }
         // A late one has its place in the serial order already, so nobody can come before it.
-        let follows_late = |key: &Key| {
-            let mut pins = late
-                .iter()
-                .flat_map(|gid| self.holders[gid].of_hash(key.hash));
-            pins.any(|pin| key.flags & KEY_READ != 0 && pin.refuses(key, header, true))
-        };
-        if !late.is_empty()
-            && let Some(key) = keys.find(follows_late)
+        let late = (self.late().map(|(gid, _)| gid)).chain(overtaken.iter().copied());
+        for written in late
+            .filter(|_| header.isolation == ISOLATION_SERIALIZABLE)
+            .map(|gid| self.written_by(gid))
         {
-            return Err(Refusal::Pinned(key.relation));
+            let precedes = |key: &Key| {
+                is_read(key) && Access::of(key).is_some_and(|read| read.meets_any(&written))
+            };
+            if let Some(key) = keys.clone().find(precedes) {
+                return Err(Refusal::Pinned(key.relation));
+            }
         }
-        late.retain(|gid| self.yielding[gid].is_none());
-        Ok(late)
+        Ok(overtaken)
     }
 
     fn find(&self, is_wanted: impl Fn(&Holder) -> bool) -> Option<Gid> {

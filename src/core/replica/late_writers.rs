@@ -18,14 +18,6 @@ struct Writer {
     written: Vec<Access>,
 }
 
-impl Writer {
-    fn meets(&self, read: Access) -> bool {
-        let from = self.written.partition_point(|own| own.hash < read.hash);
-        let mut same = (self.written[from..].iter()).take_while(|own| own.hash == read.hash);
-        same.any(|own| own.mode.conflicts(read.mode))
-    }
-}
-
 /// The late writers that one incarnation has seen.
 #[derive(Debug, Default)]
 pub struct LateWriters {
@@ -166,7 +158,10 @@ impl LateWriters {
         let mut answers = Vec::new();
         for (who, check) in std::mem::take(&mut self.waiting) {
             let is_in_way = |writer: &Writer| {
-                writer.snapshot < check.high && check.read.is_none_or(|read| writer.meets(read))
+                writer.snapshot < check.high
+                    && check
+                        .read
+                        .is_none_or(|read| read.meets_any(&writer.written))
             };
             if let Some(gid) = self.passed_in_way(check) {
                 let outcome = Outcome::Conflict {

@@ -51,6 +51,16 @@ impl Access {
         }
     }
 
+    /// Whether it meets one of these uses, which are in ascending order.
+    #[must_use]
+    pub fn meets_any(self, others: &[Access]) -> bool {
+        let from = others.partition_point(|other| other.hash < self.hash);
+        let mut same = others[from..]
+            .iter()
+            .take_while(|other| other.hash == self.hash);
+        same.any(|other| other.mode.conflicts(self.mode))
+    }
+
     /// The modes of the uses that it meets.
     pub fn rival_modes(self) -> impl Iterator<Item = LockMode> {
         (LockMode::ALL.into_iter()).filter(move |mode| mode.conflicts(self.mode))

@@ -133,7 +133,31 @@ fn a_lone_serializable_session_commits_through_a_foreign_table_of_its_own_group(
         run(&mut group.client(member), &sql);
     }
     let both = "SELECT (SELECT sum(id) FROM report) * 10 + sum(id) FROM journal";
-    assert_eq!(number(&mut group.client(2), both), 36);
+    let mut client = group.client(2);
+    assert_eq!(number(&mut client, both), 36);
+
+    run(
+        &mut client,
+        "CREATE MATERIALIZED VIEW total AS SELECT sum(id) FROM journal",
+    );
+    for (id, reads) in [
+        (4, "REFRESH MATERIALIZED VIEW total"),
+        (5, "CREATE TABLE copy AS TABLE journal"),
+    ] {
+        run(
+            &mut client,
+            &format!("{SERIALIZABLE}; {reads}; INSERT INTO remote VALUES ({id}); COMMIT"),
+        );
+    }
+    run(
+        &mut client,
+        "CREATE FUNCTION forward() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN INSERT INTO public.remote_gate VALUES (NEW.id); RETURN NULL; END';
+        CREATE TRIGGER forward AFTER INSERT ON journal FOR EACH ROW EXECUTE FUNCTION forward()",
+    );
+    let twice = "INSERT INTO report SELECT count(*) FROM journal; INSERT INTO remote VALUES (6)";
+    run(&mut client, &format!("{SERIALIZABLE}; {twice}; COMMIT"));
+    assert_eq!(number(&mut client, "SELECT sum(id) FROM gate"), 6);
     group.assert_identical();
 }
 
