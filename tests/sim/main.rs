@@ -492,7 +492,7 @@ fn plants_in_held_answers_are_caught() {
         (Plant::ForgetsInherited, "known by a held old row", 13),
         (Plant::GrantIsNotMet, "known by a held grant", 2),
         (Plant::OwnHolderIsNotMet, "known by a held grant", 26),
-        (Plant::SurveyIsNotMet, "known by a held survey", 3),
+        (Plant::SurveyIsNotMet, "known by a held survey", 30),
         (Plant::SurveyGivesUp, "leaves out", 3),
         (Plant::PromisesNothingItself, "known by a held survey", 30),
         (Plant::HoldsOnlyWithLease, "stale read", 1),

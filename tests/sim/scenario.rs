@@ -380,14 +380,19 @@ impl Scenario {
                 },
                 4000,
             ),
-            false if !calm && self.plant == Plant::ForgetsInherited => (
-                Faults {
-                    crash: 1,
-                    stall_helpers: 2,
-                    ..Faults::default()
-                },
-                1000,
-            ),
+            false
+                if !calm
+                    && matches!(self.plant, Plant::ForgetsInherited | Plant::SurveyIsNotMet) =>
+            {
+                (
+                    Faults {
+                        crash: 1,
+                        stall_helpers: 2,
+                        ..Faults::default()
+                    },
+                    1000,
+                )
+            }
             false => (self.faults.clone(), self.fault_every * 2),
         };
         let habits = Habits::of(rng, !calm, self.plant);

@@ -290,7 +290,14 @@ impl SharedLockState {
         &self.remote_locks[Key { space, id }.bucket(REMOTE_LOCK_BUCKETS)]
     }
 
-    pub(super) fn last_remote_lock(&self, id: u64) -> Gid {
+    /// Notes that a strong lock of this member ends with a GID.
+    pub fn end_strong_lock(&self, id: u64, gid: Gid) {
+        self.remote_lock_bucket(id).last.fetch_max(gid.0, SeqCst);
+    }
+
+    /// A GID that covers all commits under the strong locks of this object that have ended.
+    #[must_use]
+    pub fn last_remote_lock(&self, id: u64) -> Gid {
         Gid(self.remote_lock_bucket(id).last.load(SeqCst))
     }
 

@@ -642,10 +642,20 @@ impl Table<'_> {
     }
 
     /// The GID that the next holder of these locks must see.
-    pub(super) fn last_gid(&self, locks: &[Lock]) -> Gid {
+    #[must_use]
+    pub fn last_gid(&self, locks: &[Lock]) -> Gid {
         let rivals = |lock: &Lock| &self.bucket(lock.key).last[2 - strength(lock.mode)..];
         let floors = locks.iter().map(|l| &self.space_gids(l.key.space).floor);
         (locks.iter().flat_map(rivals).chain(floors)).fold(self.head.floor, |a, b| a.max(*b))
+    }
+
+    /// The same for the row locks that a session has taken after its first `kept` ones.
+    #[must_use]
+    pub fn last_gid_after(&self, slot: u32, kept: u32) -> Gid {
+        let count = self.row_count(slot).saturating_sub(kept) as usize;
+        let newest = self.listed(self.lists[slot as usize].rows).take(count);
+        let gids = newest.map(|record| self.last_gid(&[record.lock()]));
+        gids.max().unwrap_or_default()
     }
 
     /// The GID that the next holder of any lock in a space must see.

@@ -11,8 +11,8 @@ use crate::pg::guard::Result;
 use crate::pg::victim::{self, Local};
 use crate::pg::{backend, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
-use crate::process::databases;
 use crate::process::wait::RequiredState;
+use crate::process::{answers, databases};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::locks::request::WaitPolicy;
@@ -79,11 +79,18 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         if !waits {
             run(LOCKER.await_holders(&[lock]))?;
         }
-        Ok(passes_prepared(lock, waits)?
-            && weak(lock.as_remote_lock(), wait_policy, || is_held(tag, mode))?)
+        let has_passed = passes_prepared(lock, waits)?
+            && weak(lock.as_remote_lock(), wait_policy, || is_held(tag, mode))?;
+        let released = shmem::lock_state().last_remote_lock(lock.key.id);
+        if released > shmem::lock_state().acknowledged() {
+            answers::meet_grant(released.min(shmem::order().shown()));
+        }
+        Ok(has_passed)
     } else if is_held(tag, mode) || !concerns_others(tag, lock, wait_policy)? {
         Ok(true)
     } else {
+        // The holders of this member may end between the group's grant and the lock manager's.
+        answers::meet_shown();
         if !waits {
             refusals::await_weak_holders(tag, mode)?;
         }

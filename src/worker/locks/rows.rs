@@ -11,6 +11,7 @@ use crate::pg::group_locks::{self, HeapRow};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{backend, shmem, transaction};
+use crate::process::answers;
 use pgr_core::ids::Gid;
 use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::locks::request::WaitPolicy;
@@ -177,7 +178,10 @@ pub fn done(is_locked: bool) -> Result<()> {
     group_locks::set_tries_row(false);
     count_locked(is_locked.into());
     match is_locked {
-        true => LOCKER.keep_tried(),
+        true => {
+            answers::meet_grant(LOCKER.last_rival());
+            LOCKER.keep_tried();
+        }
         false => run(LOCKER.release_tried()),
     }
     row_queue::leave()

@@ -62,6 +62,10 @@ struct Round {
 
 impl Round {
     fn begin(group: &TestGroup, writes: &str) -> Round {
+        Round::begin_on(group, 1, writes)
+    }
+
+    fn begin_on(group: &TestGroup, origin: usize, writes: &str) -> Round {
         let leases = "SELECT (count(*) = 3)::int4 FROM pg_stat_replication_leases WHERE has_lease";
         for member in [1, 2, 3] {
             group.await_online(member);
@@ -70,7 +74,7 @@ impl Round {
         group.await_locks_on(1);
         let mut writer = session(
             group,
-            1,
+            origin,
             &format!("BEGIN; UPDATE round SET n = n + 1; {writes}"),
         );
         let (number, xid) = (
@@ -160,6 +164,25 @@ fn whatever_tells_of_a_commit_waits_until_all_members_see_it() {
         round.assert_seen(learns);
     }
     group.assert_identical();
+}
+
+#[test]
+fn a_lock_that_a_session_of_the_same_member_has_had_tells_of_its_commit() {
+    let group = group("answers-own-holder", "");
+    let row = "SELECT FROM t WHERE id = 0 FOR UPDATE";
+    for (holds, learns) in [
+        (row, row),
+        (row, "UPDATE t SET id = 0 WHERE id = 0"),
+        ("LOCK t IN EXCLUSIVE MODE", "LOCK t IN EXCLUSIVE MODE"),
+        ("LOCK t", "SELECT FROM t"),
+        ("LOCK t IN ROW SHARE MODE", "LOCK t IN EXCLUSIVE MODE"),
+    ] {
+        let mut learner = session(&group, 2, "TABLE t");
+        let round = Round::begin_on(&group, 2, holds);
+        run(&mut learner, &format!("BEGIN; {learns}"));
+        round.assert_seen(learns);
+        run(&mut learner, "ROLLBACK");
+    }
 }
 
 #[test]

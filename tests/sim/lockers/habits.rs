@@ -89,7 +89,6 @@ impl Habits {
             Plant::AnswersAtOnce
             | Plant::GrantIsNotMet
             | Plant::OwnHolderIsNotMet
-            | Plant::SurveyIsNotMet
             | Plant::SurveyGivesUp
             | Plant::PromisesNothingItself => curious,
             // Any held answer would get the promises made.
@@ -98,6 +97,15 @@ impl Habits {
                 telling: 0,
                 surveying: 0,
                 drawing: 950,
+                declining: None,
+                ..curious
+            },
+            // Its control has a writer whose member is expelled while the survey waits for it.
+            Plant::SurveyIsNotMet => Habits {
+                reading: 0,
+                telling: 0,
+                surveying: 200,
+                dawdling: 0,
                 declining: None,
                 ..curious
             },

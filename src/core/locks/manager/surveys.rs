@@ -354,6 +354,8 @@ impl<S: Server> Manager<S> {
         match purpose {
             Purpose::Session(ticket, _) => {
                 findings.skip_maintenance_workers();
+                // An expelled member's last commits may follow the answers of the others.
+                findings.gids.push(self.last_gid);
                 return self.out.push(Output::Findings(ticket, findings));
             }
             Purpose::Search(mut suspects) => {

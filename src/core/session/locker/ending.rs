@@ -14,6 +14,7 @@
 
 use super::Locker;
 use super::backend::{Backend, Note};
+use super::objects::has_remote_locks;
 use super::state::Transaction;
 use crate::ids::Gid;
 use crate::locks::key::Lock;
@@ -125,7 +126,13 @@ impl<B: Backend> Locker<B> {
     pub fn transaction_ended(&self) {
         self.release_prefetched();
         self.release_rows(0);
-        self.with(|s| s.transaction = Transaction::NEW);
+        self.with(|s| {
+            s.transaction = Transaction::NEW;
+            // The weak locks of this member follow these without a grant.
+            for lock in s.objects.iter().filter(|lock| has_remote_locks(**lock)) {
+                (self.0.lock_state()).end_strong_lock(lock.key.id, self.0.release_gid());
+            }
+        });
         let has_returned = self.end_loans();
         // Without a fencing token, the process may have no place in the lock table.
         if cfg!(debug_assertions) && self.with(|s| s.fencing_token != 0) {

@@ -46,6 +46,18 @@ impl<B: Backend> Locker<B> {
         self.with(|s| s.transaction.tried = s.transaction.tried.or(Some(s.transaction.rows)));
     }
 
+    /// The last commit under a rival of the locks since [`Locker::begin_try`], once the heap has
+    /// locked the row. Locks exclude only members, so the grant may have come before that commit.
+    pub fn last_rival(&self) -> Gid {
+        match self.with(|s| s.transaction.tried) {
+            _ if self.has_overflowed() => self.0.visible(),
+            Some(kept) if kept < self.row_count() => {
+                (self.0).with_table(|table| table.last_gid_after(self.0.slot(), kept))
+            }
+            _ => Gid::ZERO,
+        }
+    }
+
     /// Notes that the locks since [`Locker::begin_try`] stay.
     pub fn keep_tried(&self) {
         self.with(|s| s.transaction.tried = None);
