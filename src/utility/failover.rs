@@ -128,7 +128,11 @@ pub fn creates(name: &[u8], is_lasting: bool, asked: bool) -> Result<bool> {
     }
     // The last slot of this name may just have been dropped, or its creation may have failed.
     let is_announced = || failover::by_name(name).is_some_and(|slot| slot.is_announced());
-    await_keeper(|| Ok(!is_announced() && !has_stale_copy(name)))?;
+    let is_copied = || {
+        slots::find(name)
+            .is_some_and(|own| failover::is_internal(own.active_pid) && own.is_ephemeral)
+    };
+    await_keeper(|| Ok(!is_announced() && !is_copied() && !has_stale_copy(name)))?;
     if failover::by_name(name).is_some() {
         return Err(exists(name));
     }
@@ -186,14 +190,24 @@ pub fn announce() -> Result<()> {
 /// the announcement back.
 fn announce_for(local: &LocalSlot, former_lsn: Lsn) -> Result<()> {
     let name = local.name.as_bytes();
-    ANNOUNCED.set(Some(Gid::ZERO));
-    let id = make(vec![Request::Announce {
-        name: name.to_vec(),
-        database: databases::number(local.database),
-        plugin: local.plugin.as_bytes().to_vec(),
-        former_lsn,
-    }])?;
-    ANNOUNCED.set(Some(id));
+    let announce = || -> Result<Gid> {
+        ANNOUNCED.set(Some(Gid::ZERO));
+        let id = make(vec![Request::Announce {
+            name: name.to_vec(),
+            database: databases::number(local.database),
+            plugin: local.plugin.as_bytes().to_vec(),
+            former_lsn,
+        }])?;
+        ANNOUNCED.set(Some(id));
+        Ok(id)
+    };
+    let mut id = announce()?;
+    // An earlier announcement of this name may be one whose session has been cancelled.
+    let is_rival = |slot: Slot| slot.id != id && slot.is_announced();
+    await_keeper(|| Ok(!failover::by_name(name).is_some_and(is_rival)))?;
+    if failover::by_name(name).is_none() {
+        id = announce()?;
+    }
     match failover::by_name(name) {
         Some(slot) if slot.id == id => match await_copies(&slot)? {
             None => Ok(()),
