@@ -41,8 +41,11 @@ extern "C" fn pgr_do_emitted_message(lsn: u64, is_transactional: bool) -> u64 {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_do_own_lsn(value: u64) -> u64 {
-    boundary(|| lsns::in_files(value))
+extern "C" fn pgr_do_own_lsn(value: u64, is_needed: bool) -> u64 {
+    boundary(|| match is_needed {
+        true => lsns::in_files(value),
+        false => Ok(lsns::own(value).unwrap_or(value)),
+    })
 }
 
 #[unsafe(no_mangle)]

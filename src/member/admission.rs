@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering;
 pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     if shmem::group().id() != group {
         answers::forget_group();
+        shmem::applied().failover.places.clear();
     }
     shmem::group().group_id.store(group.0, Ordering::Relaxed);
     shmem::group().group_name.set(name);

@@ -61,6 +61,7 @@ pub fn logged(end: u64, xid: u32, children: &[u32]) {
     let acknowledged = shmem::lock_state().acknowledged();
     (shmem::order().recent).publish(commit_gid::get(), xid, children, acknowledged);
     shmem::server().logged_lsn.store(end, Ordering::Relaxed);
+    (shmem::applied().failover.places).logged(commit_gid::get(), end);
     let next = shmem::order()
         .logged
         .pass_all(FIRST.get(), commit_gid::get())

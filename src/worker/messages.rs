@@ -1,7 +1,7 @@
 //! Non-transactional messages for logical decoding. Each is a changeset of its own, so that it has
 //! one place among the commits on all members, whatever becomes of its sender's transaction.
 
-use super::{barrier, detached, errors, fresh, trips};
+use super::{barrier, detached, fresh, outcome, trips};
 use crate::capture::message::LONE;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
@@ -43,11 +43,14 @@ pub fn send(prefix: &CStr, content: &[u8]) -> Result<Option<WalPoint>> {
     let sent = detached::send(0, with_ranges(Ranges::ticket), |builder, _| {
         builder.message(LONE, &message.encoded())
     })?;
-    let gid = sent.await_order(sys::WAIT_EVENT_REPLICATION_VERDICT)?;
-    let gid = gid.ok_or_else(errors::closed)?;
+    let gid = match sent.await_order(sys::WAIT_EVENT_REPLICATION_VERDICT) {
+        Err(error) if error.sqlstate() == "25006" => None,
+        ordered => ordered?,
+    };
+    let gid = gid.ok_or_else(outcome::message_unknown)?;
     trips::note(Purpose::Commit, 1, since);
     if !barrier::await_visible(gid)? {
-        return Err(errors::closed());
+        return Err(outcome::message_unknown());
     }
     fresh::spread(gid);
     let lsn = channel::slot().message_lsn.load(SeqCst);

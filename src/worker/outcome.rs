@@ -16,6 +16,12 @@ const UNKNOWN: &str = "PR003";
 /// SQLSTATE if the transaction is committed but some of its effects are missing.
 const COMMITTED: &str = "PR002";
 
+/// The error if a non-transactional message was sent, and its outcome can't be awaited.
+pub fn message_unknown() -> PgError {
+    PgError::new(UNKNOWN, "it is not known whether the message is emitted")
+        .detail("It was sent to the replication group, and no answer can be waited for. It is either there on all members or on none.")
+}
+
 /// The error if a transaction was sent but its verdict can't be awaited.
 pub fn unknown(xid: u64) -> PgError {
     PgError::new(

@@ -20,6 +20,9 @@ pub const fn after(gid: Gid) -> u64 {
     BASE + (gid.0 << CHANGE_BITS)
 }
 
+/// A position that no consumer reaches.
+pub const UNREACHED: u64 = 2 * BASE - (1 << CHANGE_BITS);
+
 /// The last GID that lies wholly before a position. `None` if the value is not a position.
 #[must_use]
 pub const fn gid(value: u64) -> Option<Gid> {

@@ -147,8 +147,8 @@ rollback_prepared(ReorderBuffer *rb, ReorderBufferTXN *txn, XLogRecPtr prepare_e
 			 const char *prefix, Size size, const char *text) \
 	{ \
 		lsn = POSITION(next_change(), lsn); \
-		if (txn == NULL) \
-			inner.callback(rb, txn, lsn, transactional, prefix, size, text); \
+		if (!transactional) \
+			inner.callback(rb, NULL, lsn, transactional, prefix, size, text); \
 		else \
 			AS(txn, NULL, inner.callback(rb, txn, lsn, transactional, prefix, size, text)); \
 	}

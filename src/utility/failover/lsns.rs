@@ -1,18 +1,19 @@
 //! What a session gets as the current LSN, and what that stands for when it comes back.
 //!
-//! In a database with a failover slot it is a position, because it will be compared with what a
-//! consumer has reached. Elsewhere it is an LSN, which does not say which member's WAL it refers to.
-//! So a slot accepts that only if the consumer's role has read exactly this LSN on some member,
-//! which has then noted the GID that it stood for.
+//! While the group has a failover slot it is a position, because it may be compared with what a
+//! consumer has reached. Only a session that works with slots of its member gets an LSN, which does
+//! not say which member's WAL it refers to. So a failover slot accepts that only if the consumer's
+//! role has read exactly this LSN on some member, which has then noted the GID that it stood for.
 
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{decoding, group_locks, guc, shmem, transaction};
-use crate::process::{answers, failover, membership};
+use crate::pg::{backend, decoding, group_locks, guc, shmem, slots, transaction};
+use crate::process::{answers, databases, failover};
 use crate::worker::locks::ask;
-use crate::worker::messages;
+use crate::worker::{fresh, messages};
 use pgr_core::codec::Codec;
 use pgr_core::failover::position::{self, Lsn, Reading};
 use pgr_core::failover::registry::Slot;
+use pgr_core::failover::wal::WalPoint;
 use pgr_core::ids::Gid;
 use pgr_core::locks::survey::Scope;
 use std::cell::Cell;
@@ -75,7 +76,13 @@ pub fn emitted(lsn: Lsn, is_transactional: bool) -> u64 {
         return lsn;
     }
     let ordered = messages::last().filter(|place| place.lsn == lsn);
-    let reading = reading(ordered.map_or_else(|| shmem::order().shown(), |place| place.gid));
+    let reading = match ordered {
+        Some(WalPoint { gid, .. }) => Reading {
+            seen: gid,
+            passed: gid,
+        },
+        None => reading(shmem::order().shown()),
+    };
     // One that the group has not ordered follows the last GID, so only its LSN can name it.
     let value = match is_transactional || ordered.is_some() {
         true => shown(lsn, reading),
@@ -89,17 +96,24 @@ pub fn emitted(lsn: Lsn, is_transactional: bool) -> u64 {
 
 /// The value that stands for an LSN in this session.
 fn shown(lsn: Lsn, reading: Reading) -> u64 {
-    let is_here = |slot: &Slot| slot.database == membership::number();
-    if guc::keeps_slots_on_member()
-        || !membership::is_member()
-        || !failover::all().iter().any(is_here)
-    {
+    if guc::keeps_slots_on_member() || has_only_own_slots() {
         return lsn;
     }
     answers::meet_shown();
-    let position = position::current(reading);
+    let position = match fresh::refuses_rows() {
+        // The group may be anywhere beyond what this member shows.
+        true => position::UNREACHED,
+        false => position::current(reading),
+    };
     failover::with_places(|places| places.add(position, lsn));
     position
+}
+
+/// Whether the session's database has logical slots, and none of them is the group's.
+fn has_only_own_slots() -> bool {
+    let database = backend::database();
+    let is_here = |slot: &Slot| databases::oid(slot.database) == database;
+    !failover::all().iter().any(is_here) && slots::all().iter().any(|own| own.database == database)
 }
 
 /// The place in this server's WAL of an LSN, or of a position that a session has lately got here.

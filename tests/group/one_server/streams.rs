@@ -1,7 +1,8 @@
 //! What logical decoding shows agrees with what sessions are told.
 
 use super::failover_slots::{APART, CREATE, LOGICAL, text};
-use super::{connect, fails, number, on_each, prepare, run, session, whole};
+use super::{code, connect, fails, number, on_each, prepare, run, session, whole};
+use nix::sys::signal::Signal;
 use postgres::Client;
 use support::TestGroup;
 
@@ -86,7 +87,7 @@ fn a_message_outside_of_transactions_reaches_all_consumers_once_at_its_place() {
     let second = emit(&mut undone, "'#2'::bytea");
     run(&mut undone, "ROLLBACK");
     group.execute(1, "INSERT INTO t VALUES (3)");
-    let mut reader = session(&group, 3, "BEGIN READ ONLY");
+    let mut reader = session(&group, 3, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY");
     let third = emit(&mut reader, "'#4' || repeat('x', 3000000)");
     let order = "substring(data FROM '(?:#|:)(\\d)(?:x*$)')";
     assert_eq!(
@@ -117,9 +118,12 @@ fn the_current_lsn_is_a_position_that_counts_as_its_place_in_wal() {
     assert_eq!(text(&mut client, is_position), "false");
     group.execute(1, CREATE);
     assert_eq!(text(&mut client, is_position), "true");
-    for mut other in [connect(&group, 2, "postgres"), session(&group, 2, APART)] {
-        assert_eq!(text(&mut other, is_position), "false");
-    }
+    let mut elsewhere = connect(&group, 2, "postgres");
+    assert_eq!(text(&mut elsewhere, is_position), "true");
+    run(&mut elsewhere, &TEMPORARY.replace("own", "other"));
+    assert_eq!(text(&mut elsewhere, is_position), "false");
+    assert_eq!(text(&mut session(&group, 2, APART), is_position), "false");
+    run(&mut elsewhere, "SELECT pg_drop_replication_slot('other')");
 
     let mut apart = session(&group, 2, APART);
     let mut read = |client: &mut Client| {
@@ -134,6 +138,7 @@ fn the_current_lsn_is_a_position_that_counts_as_its_place_in_wal() {
     for check in [
         format!("'{before}'::pg_lsn BETWEEN '{low}' AND '{high}'"),
         format!("pg_wal_lsn_diff('{after}', '{before}') BETWEEN 500000 AND 5000000"),
+        format!("'{after}'::pg_lsn - 400000 BETWEEN '{low}' AND '{high}'"),
         format!("pg_walfile_name('{after}') IN (SELECT name FROM pg_ls_waldir())"),
         "SELECT bool_and(pg_current_wal_lsn() - restart_lsn BETWEEN 500000 AND 5000000) FROM pg_replication_slots".into(),
         format!("SELECT count(*) = 10000 FROM pg_logical_slot_peek_changes('own', '{after}', NULL) WHERE data ~ 'INSERT'"),
@@ -141,9 +146,55 @@ fn the_current_lsn_is_a_position_that_counts_as_its_place_in_wal() {
     ] {
         assert_eq!(text(&mut client, &check), "true", "{check}");
     }
+    let mut other = group.client(1);
+    let is_consumed = format!("SELECT confirmed_flush_lsn >= '{after}' FROM pg_replication_slots");
+    assert_eq!(text(&mut other, &is_consumed), "false");
+    run(
+        &mut other,
+        &format!("SELECT pg_replication_slot_advance('s', '{after}')"),
+    );
+    assert_eq!(text(&mut other, &is_consumed), "true");
     fails(
-        &mut group.client(1),
+        &mut other,
         &format!("SELECT pg_walfile_name('{after}')"),
         "22023",
     );
+}
+
+#[test]
+fn a_member_without_a_majority_names_no_lsn_that_a_consumer_can_have_reached() {
+    let group = group("streams-cut-off");
+    let mut client = session(&group, 2, CREATE);
+    let signal = |signal| {
+        for other in [0, 2] {
+            group.servers[other].signal_all(signal).expect("a signal");
+        }
+    };
+    signal(Signal::SIGSTOP);
+    fails(
+        &mut client,
+        "SELECT pg_logical_emit_message(false, 'p', '')",
+        "PR003",
+    );
+    let lsn = text(&mut client, "pg_current_wal_lsn()");
+    let retained = "SELECT pg_current_wal_lsn() - restart_lsn < 5000000 FROM pg_replication_slots";
+    let is_plausible = text(&mut client, retained);
+    signal(Signal::SIGCONT);
+    assert_eq!([&*lsn, &*is_plausible], ["7FFFFFFF/FFFF0000", "true"]);
+    group.allow_lost_locks();
+}
+
+#[test]
+fn a_slot_exists_after_the_retry_of_a_cancelled_creation() {
+    let group = group("streams-cancel");
+    let (mut first, mut second) = (group.client(2), group.client(3));
+    for milliseconds in [1, 2, 3, 5, 8, 13, 21, 34] {
+        let brief = format!("SET LOCAL statement_timeout = {milliseconds}; {CREATE}");
+        if first.batch_execute(&brief).is_err() {
+            // As on one server, the cancel may come when the slot is complete.
+            let again = second.batch_execute(CREATE);
+            assert!(["00000", "42710"].contains(&code(&again)), "{again:?}");
+        }
+        run(&mut second, "SELECT pg_drop_replication_slot('s')");
+    }
 }

@@ -28,7 +28,7 @@ extern PGDLLIMPORT bool pgr_translates;
 extern bool pgr_do_slot_is_shared(const char *name);
 extern XLogRecPtr pgr_do_reads_lsn(XLogRecPtr lsn);
 extern XLogRecPtr pgr_do_emitted_message(XLogRecPtr lsn, bool transactional);
-extern XLogRecPtr pgr_do_own_lsn(XLogRecPtr value);
+extern XLogRecPtr pgr_do_own_lsn(XLogRecPtr value, bool is_needed);
 extern void pgr_do_relates_lsns(XLogRecPtr *a, XLogRecPtr *b);
 extern bool pgr_do_slot_creates(const char *name, bool is_lasting, bool failover);
 extern void pgr_do_slot_announce(void);
@@ -152,7 +152,15 @@ static inline XLogRecPtr
 pgr_own_lsn(XLogRecPtr value)
 {
 	return unlikely(value & PGR_POSITION_BIT) && pgr_helper_slots() != 0 ?
-		pgr_do_own_lsn(value) : value;
+		pgr_do_own_lsn(value, true) : value;
+}
+
+/* The same before bytes are subtracted.  Any other position stays as it is. */
+static inline XLogRecPtr
+pgr_goes_back_from(XLogRecPtr value)
+{
+	return unlikely(value & PGR_POSITION_BIT) && pgr_helper_slots() != 0 ?
+		pgr_do_own_lsn(value, false) : value;
 }
 
 /*
