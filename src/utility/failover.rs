@@ -23,6 +23,7 @@ use pgr_core::limits::FAILOVER_SLOTS_MAX;
 use pgr_core::shmem::answers::{Answer, Subject};
 use pgr_core::shmem::members::MemberRow;
 use std::cell::Cell;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 /// How long a session waits for the keeper of a member to do what is due: to make or drop a copy,
@@ -128,11 +129,17 @@ pub fn creates(name: &[u8], is_lasting: bool, asked: bool) -> Result<bool> {
     }
     // The last slot of this name may just have been dropped, or its creation may have failed.
     let is_announced = || failover::by_name(name).is_some_and(|slot| slot.is_announced());
+    // A copy has no mark yet while it is made, and none any more while it is dropped.
+    let is_unsettled = |own: LocalSlot| own.is_ephemeral || failover::is_internal(own.active_pid);
     let is_copied = || {
         slots::find(name)
-            .is_some_and(|own| failover::is_internal(own.active_pid) && own.is_ephemeral)
+            .filter(|own| own.failover && own.active_pid != 0)
+            .is_some_and(is_unsettled)
     };
-    await_keeper(|| Ok(!is_announced() && !is_copied() && !has_stale_copy(name)))?;
+    let was_announced = is_announced();
+    // The copier of an announcement that is gone may still be about to make its slot.
+    let has_copier = || was_announced && failover::shared().copier.load(SeqCst) != 0;
+    await_keeper(|| Ok(!(is_announced() || has_copier() || is_copied() || has_stale_copy(name))))?;
     if failover::by_name(name).is_some() {
         return Err(exists(name));
     }

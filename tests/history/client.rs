@@ -61,7 +61,8 @@ impl<'a> Client<'a> {
         (outcome, usable)
     }
 
-    /// Reads lists in a transaction that takes one request. After a failure, its block may stay open.
+    /// Reads lists in a transaction that takes one request. After a failure, its block may stay
+    /// open.
     pub fn glance(&mut self, keys: &[u64]) -> Outcome {
         let sql = format!(
             "{} READ ONLY; SELECT coalesce((SELECT elements FROM list WHERE key = k), '{{}}') \

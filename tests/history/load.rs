@@ -170,8 +170,8 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Reads lists, and again until they change or it has no more `repeats`. The history has the last
-    /// read, with the begin of the first: an earlier begin claims less. False after a failure.
+    /// Reads lists, and again until they change or it has no more `repeats`. The history has the
+    /// last read, with the begin of the first: an earlier begin claims less. False after a failure.
     fn poll(
         &self,
         (process, client): &mut (Process, Client<'_>),

@@ -1,5 +1,5 @@
-//! Bounds the time for which answers are held, in a group whose commits wait for no promise. So only
-//! the held sessions can get promises made, and the lease of a silent member revoked.
+//! Bounds the time for which answers are held, in a group whose commits wait for no promise. So
+//! only the held sessions can get promises made, and the lease of a silent member revoked.
 
 use crate::world::{Happening, World};
 use pgr_core::gcs::TICK_MS;

@@ -560,7 +560,7 @@ impl Pins {
         }
     }
 
-    /// Fails if a pin refuses one of the keys. Returns the foreign commits whose reads they overwrite.
+    /// Fails if a pin refuses a key. Returns the foreign commits whose reads the keys overwrite.
     fn check(
         &self,
         keys: impl Iterator<Item = Key> + Clone,

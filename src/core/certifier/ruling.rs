@@ -156,7 +156,7 @@ impl Replicated {
     }
 
     /// Closes the questions that a commit overtakes. `late` is what it has written if it is late,
-    /// the tables that it has reshaped, and the writes of the foreign commits that it has made late.
+    /// the tables that it has reshaped, and the writes of foreign commits that it has made late.
     fn overtake(&mut self, used: Option<&[Access]>, late: &[Access]) -> BTreeMap<u64, u32> {
         let overtaken = match used {
             Some(used) => self.questions.overtaken(used, late),

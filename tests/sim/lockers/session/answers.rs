@@ -1,5 +1,6 @@
-//! What a client learns of commits, and how its session holds that back, as `src/process/answers.rs`
-//! does. The checker says what an answer tells, and the session only what it has met.
+//! What a client learns of commits, and how its session holds that back, as
+//! `src/process/answers.rs` does. The checker says what an answer tells, and the session only what
+//! it has met.
 
 use super::{Context, Session, State};
 use crate::lockers::process::Reply;
@@ -70,7 +71,8 @@ impl Session {
             return;
         }
         let tells = c.check.last_rival(lock).min(c.machine.visible());
-        // Locks exclude members. So a grant does not cover a holder of this one that has ended since.
+        // Locks exclude members. So a grant does not cover a holder of this one that has ended
+        // since.
         let follows_own =
             c.check.origin(tells) == Some(c.member) && c.plant != Plant::OwnHolderIsNotMet;
         let met = match has_waited || follows_own || lock.key.space.is_advisory() {
