@@ -528,9 +528,17 @@ pub(crate) mod tests {
             // SAFETY: the size is not 0.
             let base = unsafe { alloc_zeroed(layout) };
             assert!(!base.is_null());
+            let address = base.expose_provenance();
             // SAFETY: fresh memory of the right size; a test keeps the region as long as it uses
             // it.
-            let shared = unsafe { Shared::init(base, shape) };
+            let init = move || unsafe {
+                Shared::init(std::ptr::with_exposed_provenance_mut(address), shape);
+            };
+            // The parts are built on the stack, and that of a test is smaller than a server's.
+            let thread = std::thread::Builder::new().stack_size(16 << 20).spawn(init);
+            thread.expect("a thread").join().expect("the layout");
+            // SAFETY: laid out just now, with this shape.
+            let shared = unsafe { Shared::attach(base, shape) };
             Region {
                 base,
                 layout,
