@@ -174,6 +174,31 @@ fn every_section_with_a_recipe_has_a_test() {
 }
 
 #[test]
+fn the_reader_of_an_outbox_waits_for_an_open_writer() {
+    let group = group(
+        "manual-outbox",
+        3,
+        "CREATE TABLE outbox (id serial PRIMARY KEY)",
+    );
+    let statements = recipes("transaction-ids: Readers of snapshots");
+    let reader = &group.servers[2];
+    let read = || psql(reader, "app", &statements[0].replace(":last", "0"));
+    assert_eq!(read(), "");
+    let (mut writer, insert) = (group.client(2), "INSERT INTO outbox DEFAULT VALUES");
+    writer
+        .batch_execute(&format!("BEGIN; {insert}"))
+        .expect(insert);
+    group.execute(1, insert);
+    assert_eq!(read(), "");
+    writer.batch_execute("COMMIT").expect("COMMIT");
+    assert_eq!(read(), "1\n2");
+
+    psql(reader, "app", &statements[1]);
+    let early = "SELECT count(*) FROM pg_database WHERE pg_stat_get_replication_early_xids(oid)";
+    assert_eq!(psql(reader, "app", early), "0");
+}
+
+#[test]
 fn only_a_plain_search_asks_for_its_rows_at_once() {
     let init = "CREATE TABLE orders (id int4 PRIMARY KEY, created date DEFAULT '2020-01-01', note text);
         INSERT INTO orders SELECT generate_series(1, 5);
